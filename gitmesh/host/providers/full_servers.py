@@ -29,12 +29,14 @@ def describe_full_server(backend: Backend, spec: ProvisionSpec, error: Exception
     if not by_login:
         return f"{problem}: {error}"
     by_requirement = {each.to: each for each in spec.consumers}
-    largest = _largest_users(by_login, {each.as_: each for each in spec.consumers})
+    counts = _count_by_user(by_login, {each.as_: each for each in spec.consumers})
+    least = max(counts.values()) * _NEAR_LARGEST
+    largest = sorted(user for user, count in counts.items() if count >= least)[:_MAX_NAMED]
     names = " and ".join(
         assignment_of(each) if each in by_requirement else f"the unmanaged login {each}" for each in largest
     )
     first = next((by_requirement[each] for each in largest if each in by_requirement), None)
-    fix = f"; {_limiting_commands(first, server_limit)}" if first else ""
+    fix = f"; {_freeing_steps(first, counts[first.to], server_limit)}" if first else ""
     return f"{problem}: {names} {'use' if largest[1:] else 'uses'} the most{fix}"
 
 
@@ -49,30 +51,33 @@ def _open_connections(backend: Backend, adapter: str) -> tuple[dict[str, int], i
     return {str(login): int(count) for login, count in rows}, int(server_limit)
 
 
-def _largest_users(by_login: Mapping[str, int], consumers: Mapping[str, ConsumerSpec]) -> list[str]:
-    """Return the requirement IDs or unmanaged logins with the most connections, in alphabetical order."""
+def _count_by_user(by_login: Mapping[str, int], consumers: Mapping[str, ConsumerSpec]) -> dict[str, int]:
+    """Return the connections by requirement ID or unmanaged login."""
     counts: dict[str, int] = {}
     for name, count in by_login.items():
         login = parse_login(name)
         user = consumers[login.as_].to if login and login.as_ in consumers else name
         counts[user] = counts.get(user, 0) + count
-    least = max(counts.values()) * _NEAR_LARGEST
-    return sorted(user for user, count in counts.items() if count >= least)[:_MAX_NAMED]
+    return counts
 
 
-def _limiting_commands(consumer: ConsumerSpec, server_limit: int) -> str:
+def _freeing_steps(consumer: ConsumerSpec, held: int, server_limit: int) -> str:
     """The restart comes first: a limit frees no connection, and the git host may need one to accept it."""
+    if 0 < consumer.connections <= held:
+        return f"it already has a limit, so only {_closing_hint(consumer)}"
     limit = min(default_limit(server_limit), server_limit // 2)
     if 0 < consumer.connections <= limit:
         limit = max(1, consumer.connections // 2)
-    return f"{_closing_hint(consumer)}; then, to limit it: {_set_command(consumer, limit)}"
+    action = "lower its limit" if consumer.connections else "limit it"
+    return f"first {_closing_hint(consumer)}; then {action}: {_set_command(consumer, limit)}"
 
 
 def describe_reached_limit(consumer: ConsumerSpec) -> str:
     """Return the provider's complaint about a consumer that holds all the connections that it may."""
     return (
         f"refuses further connections because the service has reached its own limit; "
-        f"{_closing_hint(consumer)}; to raise the limit: {_set_command(consumer, 'NUMBER')}"
+        f"first {_closing_hint(consumer)}; "
+        f"then, only if it needs more in normal use, raise the limit: {_set_command(consumer, 'NUMBER')}"
     )
 
 
@@ -82,4 +87,4 @@ def _set_command(consumer: ConsumerSpec, limit: int | str) -> str:
 
 
 def _closing_hint(consumer: ConsumerSpec) -> str:
-    return f"to close its connections: gitmesh restart {assignment_of(consumer.to)} --stop-first"
+    return f"close its connections: gitmesh restart {assignment_of(consumer.to)} --stop-first"

@@ -194,8 +194,9 @@ def test_full_server_names_its_largest_user_and_accepts_a_limit(server: SharedSe
             (SERVER, Reason.PROVIDER_REFUSED),
             (SERVER, Reason.AWAITS_BACKEND),
         }
-        server.pull(4)
+        advice = dict(server.pull(4).failed)[SERVER]
         assert server.limit() == 4
+        assert "gitmesh restart shop@athens --stop-first" in advice and "gitmesh set" not in advice
     with server.leak(SessionLimitError) as sessions:  # after a restart, the leak spares its neighbour
         assert len(sessions) == 4
         assert [subject for subject, _ in server.pull(4).failed] == [SHOP]
