@@ -17,6 +17,7 @@ from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult, outcome_of_approval
 from gitmesh.repo.git.approved_commit import deployed_commits
 from gitmesh.repo.git.history import distinct_versions
+from gitmesh.repo.git.tree import NoSuchCommitError
 from gitmesh.report.outcomes import change_failure, node_running
 from gitmesh.report.status import MeshStatus
 
@@ -145,7 +146,13 @@ def target_at(
     checkout: Checkout, service: Assignment, revision: str, status: MeshStatus | None
 ) -> RollbackTarget:
     """Return the version at `revision`, even if it has failed. Raises CommandError and RepoError."""
-    version = _version_at(checkout, service, revision, across_moves=True)
+    try:
+        version = _version_at(checkout, service, revision, across_moves=True)
+    except NoSuchCommitError as error:
+        raise NoSuchCommitError(
+            f"{error.message}\n--to takes a value from the COMMIT column of the history, not a VERSION",
+            f"gitmesh history {service.module}",
+        ) from None
     outcome = _outcomes_by_commit(checkout, version.ran_as, status).get(version.earlier.commit or "")
     if outcome and outcome.reason:
         return RollbackTarget(version, notes=[f"that configuration has failed before ({outcome.reason})"])

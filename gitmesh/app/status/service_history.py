@@ -6,7 +6,7 @@ rollback, this verifies no signatures.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.service_outcomes import is_own_file
 from gitmesh.repo.git.approved_commit import PastApproval, past_approvals
@@ -53,6 +53,22 @@ class _ServiceConfig(Struct):
             if isinstance(spec, dict):
                 files, consumer_folders = spec.get("files", {}), spec.get("folders", ())
                 spec["files"] = {path: files[path] for path in files if is_own_file(path, consumer_folders)}
+
+
+class _Request(Struct):
+    """What a consumer asks of its provider. It appears only in the provider's declaration."""
+
+    to: str = ""
+    asks: msgspec.Raw = msgspec.Raw()
+    connections: int = 0
+
+
+class _Provision(Struct):
+    consumers: list[_Request] = field(default_factory=list)
+
+
+class _Provider(Struct):
+    provides: dict[str, _Provision] = field(default_factory=dict)
 
 
 class _SecretVersion(Struct):
@@ -101,7 +117,8 @@ class ServiceHistory:
         contents = files_at(self._repo, [name for each in approvals for name in _object_names(each)])
         later: dict[str, int] = {}
         for approval in approvals:
-            entries = _entries_of(approval, (_NodeFiles(*islice(contents, 4)) for _ in approval.nodes))
+            entries, asking = _changes_in(approval, contents)
+            entries += self._request_entries(approval, asking - {each.service for each in entries})
             is_earliest = approval is self._approvals[-1] and approval.seq > 1
             for entry in _with_moves(entries):
                 if is_wanted(entry.service):
@@ -113,19 +130,34 @@ class ServiceHistory:
         """Add the commits that edited the service's own files, or else all that were deployed together."""
         if entry.event is HistoryEvent.EARLIEST:
             return entry
-        if entry.approval not in self._ranges:
-            found = commits(self._repo, self._bases[entry.approval], entry.commit)
-            paths = changed_paths(self._repo, [each.id for each in found]) if found[1:] else {}
-            self._ranges[entry.approval] = found, paths
-        found, paths = self._ranges[entry.approval]
-        name = module_of(entry.service)
-        source = self._sources.get(name) or name
-        own = [
-            each for each in found if any(_concerns(path, name, source) for path in paths.get(each.id, ()))
-        ]
+        found, _ = self._range(entry.approval, entry.commit)
+        own = self._own_commits(entry.service, entry.approval, entry.commit)
         chosen = own or [each for each in found if not each.is_merge] or found
         summaries = [CommitSummary(each.id, each.author, each.subject) for each in chosen[:_MAX_COMMITS]]
         return replace(entry, commits=summaries)
+
+    def _range(self, approval: int, commit: str) -> tuple[tuple[Commit, ...], dict[str, list[str]]]:
+        """Return the commits that an approval deployed, and the paths that each changed."""
+        if approval not in self._ranges:
+            found = commits(self._repo, self._bases[approval], commit)
+            self._ranges[approval] = found, changed_paths(self._repo, [each.id for each in found])
+        return self._ranges[approval]
+
+    def _own_commits(self, id_: str, approval: int, commit: str) -> list[Commit]:
+        found, paths = self._range(approval, commit)
+        name = module_of(id_)
+        source = self._sources.get(name) or name
+        return [
+            each for each in found if any(_concerns(path, name, source) for path in paths.get(each.id, ()))
+        ]
+
+    def _request_entries(self, approval: PastApproval, asking: set[str]) -> Iterator[HistoryEntry]:
+        """Yield an entry for each of `asking` whose own files were edited. A new provider edits none."""
+        edited = [id_ for id_ in sorted(asking) if self._own_commits(id_, approval.seq, approval.commit)]
+        names = [f"{approval.at}:nodes/{node_of(id_)}/declaration.json" for id_ in edited]
+        for id_, blob in zip(edited, files_at(self._repo, names), strict=True):
+            if spec := _assignments_in(blob).get(id_):
+                yield _entry(approval, id_, HistoryEvent.CHANGED, _decode(spec, _ServiceConfig))
 
 
 def _concerns(path: str, name: str, source: str) -> bool:
@@ -140,35 +172,68 @@ def _concerns(path: str, name: str, source: str) -> bool:
 
 
 def _object_names(approval: PastApproval) -> Iterator[str]:
-    """Yield git's names for the fields of each changed node's `_NodeFiles`."""
+    """Yield git's names for each changed node's `_NodeFiles`, then for each part's versions."""
     for node in approval.nodes:
         for file in ("declaration.json", "slice.json"):
             yield from (f"{at}:nodes/{node}/{file}" for at in (f"{approval.at}^", approval.at))
+    for path in approval.parts:
+        yield from (f"{at}:{path}" for at in (f"{approval.at}^", approval.at))
 
 
-def _entries_of(approval: PastApproval, nodes: Iterable[_NodeFiles]) -> list[HistoryEntry]:
-    entries = []
-    for node in nodes:
-        for id_, event, config in _node_changes(node):
-            images = {name: str(each.get("image", "")) for name, each in config.containers.items()}
-            entries.append(
-                HistoryEntry(
-                    service=id_,
-                    event=event,
-                    approval=approval.seq,
-                    time=approval.issued,
-                    commit=approval.commit,
-                    images=images,
-                    is_stopped=config.stopped,
-                )
-            )
-    return entries
+def _changes_in(
+    approval: PastApproval, contents: Iterator[bytes | None]
+) -> tuple[list[HistoryEntry], set[str]]:
+    """Return the entries for changed declarations, and the services that ask their providers differently.
+
+    Takes the approval's `_object_names` from `contents`.
+    """
+    entries: list[HistoryEntry] = []
+    before: dict[str, _Request] = {}
+    after: dict[str, _Request] = {}
+    for _ in approval.nodes:
+        node = _NodeFiles(*islice(contents, 4))
+        old, new = map(_assignments_in, (node.old_declaration, node.declaration))
+        rotated = _with_new_secrets(node.old_slice, node.slice)
+        entries += (_entry(approval, *change) for change in _node_changes(old, new, rotated))
+        before |= _requests_in(old, unless_in=new)
+        after |= _requests_in(new, unless_in=old)
+    for _ in approval.parts:
+        old, new = map(_assignments_in, islice(contents, 2))
+        before |= _requests_in(old, unless_in=new)
+        after |= _requests_in(new, unless_in=old)
+    changed = (to for to in before.keys() | after.keys() if before.get(to) != after.get(to))
+    return entries, set(map(assignment_of, changed))
 
 
-def _node_changes(node: _NodeFiles) -> Iterator[tuple[str, HistoryEvent, _ServiceConfig]]:
+def _assignments_in(declaration: bytes | None) -> dict[str, msgspec.Raw]:
+    return _decode(declaration, _NodeDocument).assignments
+
+
+def _requests_in(
+    specs: Mapping[str, msgspec.Raw], unless_in: Mapping[str, msgspec.Raw]
+) -> dict[str, _Request]:
+    """Return the requests to the providers that differ from `unless_in`, by requirement ID."""
+    providers = (_decode(spec, _Provider) for id_, spec in specs.items() if spec != unless_in.get(id_))
+    provisions = (each for provider in providers for each in provider.provides.values())
+    return {request.to: request for each in provisions for request in each.consumers}
+
+
+def _entry(approval: PastApproval, id_: str, event: HistoryEvent, config: _ServiceConfig) -> HistoryEntry:
+    return HistoryEntry(
+        service=id_,
+        event=event,
+        approval=approval.seq,
+        time=approval.issued,
+        commit=approval.commit,
+        images={name: str(each.get("image", "")) for name, each in config.containers.items()},
+        is_stopped=config.stopped,
+    )
+
+
+def _node_changes(
+    old: Mapping[str, msgspec.Raw], new: Mapping[str, msgspec.Raw], rotated: set[str]
+) -> Iterator[tuple[str, HistoryEvent, _ServiceConfig]]:
     """Yield (ID, event, new configuration) for each of a node's services that changed."""
-    old, new = (_decode(blob, _NodeDocument).assignments for blob in (node.old_declaration, node.declaration))
-    rotated = _with_new_secrets(node.old_slice, node.slice)
     for id_ in sorted(old.keys() | new.keys()):
         if id_ not in new:
             yield id_, HistoryEvent.REMOVED, _ServiceConfig()

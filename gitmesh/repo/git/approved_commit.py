@@ -29,6 +29,8 @@ class PastApproval(Struct, frozen=True):
     """The deploy branch's commit that published it."""
     nodes: Sequence[str] = ()
     """The nodes whose declaration or slice it changed, apart from their consumers on other nodes."""
+    parts: Sequence[str] = ()
+    """The paths of the changed parts of declarations, which list a provider's consumers on other nodes."""
 
 
 def fetch_deployed(clone: Path, branch: str) -> bool:
@@ -76,7 +78,8 @@ def past_approvals(repo: Path, tip: str) -> list[PastApproval]:
     for (at, paths), blob in zip(approved.items(), blobs, strict=True):
         if approval := _read_approval(blob or b""):
             folders = filter(None, map(_NODE_FOLDER.match, paths))
-            found.append(replace(approval, at=at, nodes=sorted({each[1] for each in folders})))
+            parts = [each for each in paths if each.split("/")[2:-1] == ["declaration"]]
+            found.append(replace(approval, at=at, nodes=sorted({each[1] for each in folders}), parts=parts))
     return found
 
 

@@ -291,6 +291,10 @@ _UNSAFE = re.compile(r"\A(?:-|\Z)|\.\.|[\x00-\x20\x7f]")
 """Text that must not reach git as a revision: an option, a range or an invalid character."""
 
 
+class NoSuchCommitError(RepoError):
+    """A repository with its whole history has no commit of the given name."""
+
+
 def _resolve_commit(path: Path, revision: str) -> str:
     """Return the commit id of `revision`, or raise `RepoError` with the cause and a fix."""
     folder = shlex.quote(str(path))
@@ -310,7 +314,9 @@ def _resolve_commit(path: Path, revision: str) -> str:
             f"{path.absolute()} is a shallow clone and does not have {escape_path(revision)}",
             f"git -C {folder} fetch --unshallow",
         )
-    raise RepoError(f"{path.absolute()} has no commit {escape_path(revision)}", f"git -C {folder} fetch")
+    raise NoSuchCommitError(
+        f"{path.absolute()} has no commit {escape_path(revision)}", f"git -C {folder} fetch"
+    )
 
 
 def _prefetch_partial_clone(path: Path, commit: str) -> None:

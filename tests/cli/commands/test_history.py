@@ -171,6 +171,24 @@ def test_only_a_services_own_changes_are_listed(world):
     assert [each.value for each in option.shell_complete(context, rotation[:6])] == [rotation[:10]]
 
 
+def test_values_that_only_reach_a_provider_are_listed(world):
+    write_version(world, 1)
+    first = deploy(world)
+    edits = ("database.connections=30", "database.connections --unset", "web.name=code.example.org")
+    changes = [deploy(world, f"set gitea {each}") for each in edits]
+    entries = history(world, "gitea")
+    assert [each["commit"] for each in entries] == [*reversed(changes), first]
+    assert len({each["version"] for each in entries}) == 1
+    assert columns(history(world, "postgres"), "event") == [("added",)]
+
+
+def test_a_version_in_place_of_a_commit_leads_to_the_history(world):
+    write_version(world, 2)
+    deploy(world)
+    done = gitmesh("rollback", "web", "--to", "2", "--repo", world.mesh)
+    assert done.exit_code == 1 and "gitmesh history web" in done.stderr
+
+
 def test_authors_are_those_who_edited_the_service(world):
     write_version(world, 1)
     deploy(world)
@@ -261,3 +279,11 @@ def test_incomplete_clones_list_what_they_have(world, tmp_path):
     assert [len(each["commits"]) for each in entries] == [1, 0]
     world.bare.rename(tmp_path / "away")
     assert history(world, "web", repo=shallow) == entries
+
+
+def test_status_of_a_site_leads_to_its_requests(world):
+    write_version(world, 1)
+    deploy(world)
+    for names, has_pointer in ((["gitea"], True), (["web"], False), (["athens"], False), ([], False)):
+        text = gitmesh("status", *names, "--repo", world.mesh).stdout
+        assert text and ("gitmesh logs gitea --requests --errors" in text) == has_pointer
