@@ -11,6 +11,12 @@ from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.oidc_client import CLIENT_ID
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, drop_fix
 from gitmesh.core.model.schedule import TIME_LIST_HINT, misread_time_list
+from gitmesh.core.resolve.connection_limits import (
+    connection_limit,
+    declared_server_limit,
+    initial_limit,
+    limit_key,
+)
 from gitmesh.core.resolve.connections import target_problem
 from gitmesh.core.resolve.grants import possible_grants
 from gitmesh.core.resolve.registries import registry_hosts
@@ -24,7 +30,7 @@ def unused_setting_warnings(checkout: Checkout, resolution: Resolution, now: int
     """Return one warning per ineffective setting, however many assignments share it."""
     mesh = resolution.mesh
     found = (*_unknown_names(mesh, read_spreads(checkout)), *_inapplicable_settings(resolution, now))
-    found += (*_ineffective_connections(mesh), *_unused_clients(mesh))
+    found += (*_ineffective_connections(mesh), *_unused_clients(mesh), *_unreachable_limits(resolution))
     by_place = {at: (message, fix) for at, message, fix in found}
     return [
         Refusal(Code.SETTING_UNUSED, mesh.dropped_in.get(at, at).file, message, at, answers=(fix,))
@@ -67,6 +73,20 @@ def _unknown_names(mesh: Mesh, spreads: dict[str, Json]) -> Iterator[_Finding]:
     for host in sorted(configured - hosts):
         message = f"no module has an image from the registry `{host}`"
         yield mesh.at.child("registries", host), message, suggest(host, sorted(hosts), "registry")
+
+
+def _unreachable_limits(resolution: Resolution) -> Iterator[_Finding]:
+    mesh = resolution.mesh
+    for binding in resolution.bindings.values():
+        limit = connection_limit(binding)
+        if limit and 0 < (total := declared_server_limit(mesh, binding)) <= limit:
+            consumer, key = binding.consumer, limit_key(binding)
+            usual = min(initial_limit(mesh, binding, resolution.formats), total // 2)
+            yield (
+                consumer.at.child("values", key),
+                f"{binding.by} accepts only {total} connections in total, so this limit protects nothing",
+                Fix("lower the limit", f"gitmesh set {consumer.id} {key}={usual}"),
+            )
 
 
 def _ineffective_connections(mesh: Mesh) -> Iterator[_Finding]:

@@ -11,9 +11,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.log import announce_lock_wait
+from gitmesh.app.log import announce_lock_wait, warn
+from gitmesh.app.names import matching_ids
 from gitmesh.app.remote.access import local_assignment, node_errors, require_running
 from gitmesh.app.signals import interrupt_only_once
+from gitmesh.core.model.ids import assignment_of
 from gitmesh.report.safe import safe
 
 if TYPE_CHECKING:
@@ -76,6 +78,27 @@ def read_service_settings(
     secrets: dict[str, list[str]] = {secret: [] for secret in own}
     secrets |= secret_uses(filled, names)
     return id_, container_settings(filled, names), dict(sorted(secrets.items()))
+
+
+def deployed_connection_limits(name: str, repo: Path | None, credentials: Path | None) -> dict[str, int]:
+    """Return a service's connection limits by requirement ID, or none if the deployment cannot be read.
+
+    They are in the declarations of its providers, which the service's node does not receive.
+    """
+    from gitmesh.app.status.mesh_status import fetch_published
+    from gitmesh.app.status.query import status_errors
+
+    try:
+        with status_errors(repo, advise=False):
+            outlines = fetch_published(repo, credentials).outlines()
+    except CommandError:
+        warn("warning: the deployment could not be read, so connection limits are not shown: gitmesh status")
+        return {}
+    specs = (spec for each in outlines.values() for spec in each.assignments.values())
+    consumers = (each for spec in specs for provided in spec.provides.values() for each in provided.consumers)
+    return {
+        e.to: e.connections for e in consumers if e.connections and matching_ids(name, [assignment_of(e.to)])
+    }
 
 
 def restart_service(

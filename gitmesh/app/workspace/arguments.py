@@ -295,8 +295,10 @@ def _setting_schema(mesh: Mesh, module: Module, key: str) -> Schema:
         )
     if key == "isolation":
         raise UsageError("`isolation` applies to the whole mesh; set it in mesh.yaml")
+    qualified = [each for each in settable if each.endswith(f".{key}")]
     hint = (
-        did_you_mean(key, [*settable, "connects", "outbound"])
+        (qualified and f"; did you mean {' or '.join(f'`{each}`' for each in qualified)}?")
+        or did_you_mean(key, [*settable, "connects", "outbound"])
         or f"; available: {_quote_names(settable) or 'none'}"
     )
     if key.partition(".")[2] in OPTIONS and not has_options(mesh.contracts.get("route")):

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import click
 
-from gitmesh.app.remote.access import Target
-from gitmesh.app.services.inspect import read_service_settings
+from gitmesh.app.remote.access import Target, in_a_clone
+from gitmesh.app.services.inspect import deployed_connection_limits, read_service_settings
 from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.options import format_option
@@ -30,7 +30,8 @@ def show(
     """Show the settings that a service runs with.
 
     Prints the image, environment variables, files, mounts and ports of NAME, a module or assignment. Secrets
-    are masked, and listed by the name that `gitmesh reveal` takes.
+    are masked, and listed by the name that `gitmesh reveal` takes. In a clone, the text also lists its
+    deployed connection limits.
 
     These are the settings that the node last applied, so after a rollback they differ from the deployment.
     From another machine, connects to the node with your SSH login.
@@ -38,11 +39,19 @@ def show(
     from gitmesh.host.runtimes.container_settings import format_secrets, format_settings
     from gitmesh.report.safe import safe
 
+    def print_limits() -> None:
+        is_of_clone = repo or (on is None and root == Path("/") and in_a_clone())
+        if form == "text" and container is None and is_of_clone:
+            for requirement, limit in deployed_connection_limits(target.name, repo, credentials).items():
+                click.echo(safe(f"{requirement.replace('.', ', ', 1)}.connections: {limit}"))
+
     with report_errors_as(form):
         target = Target.of(name, on, root, repo, credentials)
-        forward_if_remote(target, "show", container and f"--container={container}", f"--format={form}")
+        options = container and f"--container={container}", f"--format={form}"
+        forward_if_remote(target, "show", *options, on_success=print_limits)
         id_, found, secrets = read_service_settings(root, target.name, container)
     if form == "json":
         click.echo(json.dumps({"v": 1, "assignment": id_, "containers": found, "secrets": secrets}))
     else:
         click.echo("\n".join(map(safe, (*format_settings(id_, found), *format_secrets(id_, secrets)))))
+        print_limits()

@@ -16,6 +16,7 @@ class ContainerOutline(Struct, frozen=True):
 class ConsumerOutline(Struct, frozen=True):
     to: str
     asks: Mapping[str, Json] = field(default_factory=dict)
+    connections: int = 0
 
 
 class ProvisionOutline(Struct, frozen=True):

@@ -12,6 +12,7 @@ from gitmesh.core.model.mesh import Json, ProviderKind, Schema
 from gitmesh.core.model.route import has_options
 from gitmesh.core.plan.facts import Fact, format_json
 from gitmesh.core.resolve.bindings import Binding
+from gitmesh.core.resolve.connection_limits import connection_limit, limit_key
 from gitmesh.core.resolve.fields import FieldReader
 
 _PLAIN_VALUE = re.compile("(?i)true|false|yes|no|on|off|[0-9]{1,5}")
@@ -56,6 +57,8 @@ def operator_facts(reader: FieldReader, bindings: Mapping[str, Binding]) -> Iter
         each for each in requirement_facts(reader, bindings) if each.title == "settings" and not each.part
     )
     for name, binding in bindings.items():
+        if limit := connection_limit(binding):
+            yield Fact("settings", "", limit_key(binding), str(limit), is_text=False)
         if binding.requirement.kind is ProviderKind.OPERATOR and binding.requirement.schema is None:
             text = format_json(binding.fields.get("value"))
             is_limit = "env" not in name.split(".")

@@ -37,11 +37,16 @@ def initial_limit(mesh: Mesh, binding: Binding, formats: str) -> int:
     """Return the limit for a new consumer, or 0 if its provider or the `formats` support none."""
     if not (limit_settings(binding.contract) and can_read(formats, V0_5) and _is_enforced(mesh, binding)):
         return 0
+    return default_limit(declared_server_limit(mesh, binding))
+
+
+def declared_server_limit(mesh: Mesh, binding: Binding) -> int:
+    """Return the `max_connections` in the provider's command, or 0 if it has none."""
     server_limit = 0
     for container in mesh.modules[module_of(binding.by)].containers.values():
         if found := _SERVER_LIMIT.search(str(container.command)):
             server_limit = int(found[1])
-    return default_limit(server_limit)
+    return server_limit
 
 
 def _is_enforced(mesh: Mesh, binding: Binding) -> bool:

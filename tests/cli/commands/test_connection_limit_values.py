@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.app.checks.unused_settings import unused_setting_warnings
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.record import Record
@@ -11,7 +12,10 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.resolve.connection_limits import connection_limit
 from gitmesh.core.resolve.resolver import resolve
+from gitmesh.report.web.pages import SiteRenderer
+from tests.cli.commands.test_rollback import deploy
 from tests.cli.mesh_setup import gitmesh
+from tests.report.web.conftest import snapshot_of
 
 pytestmark = pytest.mark.integration
 KEY = "database.connections"
@@ -92,3 +96,30 @@ def test_older_formats_have_no_limits(world):
     world.edit("assignments/athens/miniflux.yaml", ["values", KEY], 30)
     refused = {each.subject: each.code for each in resolved().refusals}
     assert refused[f"miniflux@athens.{KEY}"] is Code.RELEASE_NEEDED
+
+
+def test_a_limit_that_the_server_cannot_reach_is_a_warning(world):
+    for limit, expected in ((299, []), (5000, [Code.SETTING_UNUSED])):
+        run(f"set miniflux {KEY}={limit}")
+        warnings = unused_setting_warnings(open_mesh(None), resolved(), world.now)
+        assert [each.code for each in warnings] == expected
+    run(warnings[0].answers[0].command.removeprefix("gitmesh "))
+    assert limits() == {"athens": 100}
+
+
+def test_a_key_without_its_requirement_suggests_the_whole_key():
+    done = gitmesh("set", "miniflux", "connections=50")
+    assert done.exit_code == 2 and KEY in done.stderr
+
+
+def test_show_and_the_overview_list_the_deployed_limit(world, monkeypatch):
+    monkeypatch.setattr("time.time", lambda: world.now)
+    monkeypatch.setattr("gitmesh.cli.forwarding.run_remote", lambda _route, _arguments: 0)
+    deploy(world, f"set miniflux {KEY}=37")
+    assert SiteRenderer(snapshot_of(world)).settings_of("miniflux@athens")[KEY] == "37"
+    run(f"set miniflux {KEY}=38")
+    shown = {
+        name: gitmesh("show", name, "--on=athens", "--repo", world.mesh).stdout.split()[-1:]
+        for name in ("miniflux", "gitea")
+    }
+    assert shown == {"miniflux": ["37"], "gitea": []}
