@@ -55,7 +55,7 @@ class _ServiceConfig(Struct):
                 spec["files"] = {path: files[path] for path in files if is_own_file(path, consumer_folders)}
 
 
-class _Request(Struct):
+class _ConsumerAsks(Struct):
     """What a consumer asks of its provider. It appears only in the provider's declaration."""
 
     to: str = ""
@@ -63,12 +63,12 @@ class _Request(Struct):
     connections: int = 0
 
 
-class _Provision(Struct):
-    consumers: list[_Request] = field(default_factory=list)
+class _ConsumerList(Struct):
+    consumers: list[_ConsumerAsks] = field(default_factory=list)
 
 
 class _Provider(Struct):
-    provides: dict[str, _Provision] = field(default_factory=dict)
+    provides: dict[str, _ConsumerList] = field(default_factory=dict)
 
 
 class _SecretVersion(Struct):
@@ -188,8 +188,8 @@ def _changes_in(
     Takes the approval's `_object_names` from `contents`.
     """
     entries: list[HistoryEntry] = []
-    before: dict[str, _Request] = {}
-    after: dict[str, _Request] = {}
+    before: dict[str, _ConsumerAsks] = {}
+    after: dict[str, _ConsumerAsks] = {}
     for _ in approval.nodes:
         node = _NodeFiles(*islice(contents, 4))
         old, new = map(_assignments_in, (node.old_declaration, node.declaration))
@@ -211,7 +211,7 @@ def _assignments_in(declaration: bytes | None) -> dict[str, msgspec.Raw]:
 
 def _requests_in(
     specs: Mapping[str, msgspec.Raw], unless_in: Mapping[str, msgspec.Raw]
-) -> dict[str, _Request]:
+) -> dict[str, _ConsumerAsks]:
     """Return the requests to the providers that differ from `unless_in`, by requirement ID."""
     providers = (_decode(spec, _Provider) for id_, spec in specs.items() if spec != unless_in.get(id_))
     provisions = (each for provider in providers for each in provider.provides.values())
