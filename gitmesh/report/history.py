@@ -52,6 +52,8 @@ class HistoryEntry(Struct, frozen=True, kw_only=True):
     commit: str
     images: dict[str, str]
     is_stopped: bool = False
+    is_retagged: bool = False
+    """Whether the tags changed without their digests."""
     until: int | None = None
     """The approval of the service's next entry, or None if this is its newest."""
     commits: Sequence[CommitSummary] = ()
@@ -62,6 +64,10 @@ class HistoryEntry(Struct, frozen=True, kw_only=True):
     @property
     def version(self) -> str:
         return ", ".join(distinct_tags(self.images.values()))
+
+    @property
+    def version_label(self) -> str:
+        return f"{self.version} (same image)" if self.is_retagged else self.version
 
     @property
     def outcome(self) -> str:
@@ -137,7 +143,7 @@ def history_table(entries: Sequence[HistoryEntry], screen: Screen) -> Iterator[s
             in_utc(each.time).removesuffix(" UTC"),
             each.service if needs_nodes else module_of(each.service),
             each.commit[:SHORT_COMMIT],
-            each.version,
+            each.version_label,
             f"{each.outcome} ({each.reason})" if each.reason else each.outcome,
             each.authors,
             each.subject,

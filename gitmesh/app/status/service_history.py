@@ -47,6 +47,10 @@ class _ServiceConfig(Struct):
     outbound: Any = None
     stopped: bool = False
 
+    @property
+    def images(self) -> dict[str, str]:
+        return {name: str(each.get("image", "")) for name, each in self.containers.items()}
+
     def __post_init__(self) -> None:
         """Drop the files that describe other services. msgspec turns a TypeError into a decoding error."""
         for spec in (*self.containers.values(), *(job.get("spec") for job in self.jobs.values())):
@@ -194,7 +198,9 @@ def _changes_in(
         node = _NodeFiles(*islice(contents, 4))
         old, new = map(_assignments_in, (node.old_declaration, node.declaration))
         rotated = _with_new_secrets(node.old_slice, node.slice)
-        entries += (_entry(approval, *change) for change in _node_changes(old, new, rotated))
+        for id_, event, config in _node_changes(old, new, rotated):
+            is_retagged = _differs_only_in_tags(_decode(old.get(id_), _ServiceConfig), config)
+            entries.append(replace(_entry(approval, id_, event, config), is_retagged=is_retagged))
         before |= _requests_in(old, unless_in=new)
         after |= _requests_in(new, unless_in=old)
     for _ in approval.parts:
@@ -203,6 +209,12 @@ def _changes_in(
         after |= _requests_in(new, unless_in=old)
     changed = (to for to in before.keys() | after.keys() if before.get(to) != after.get(to))
     return entries, set(map(assignment_of, changed))
+
+
+def _differs_only_in_tags(before: _ServiceConfig, after: _ServiceConfig) -> bool:
+    """Return whether the images have new tags but their old digests, which select what runs."""
+    old, new = ([image.rpartition("@")[2] for image in each.images.values()] for each in (before, after))
+    return old == new and before.images != after.images
 
 
 def _assignments_in(declaration: bytes | None) -> dict[str, msgspec.Raw]:
@@ -225,7 +237,7 @@ def _entry(approval: PastApproval, id_: str, event: HistoryEvent, config: _Servi
         approval=approval.seq,
         time=approval.issued,
         commit=approval.commit,
-        images={name: str(each.get("image", "")) for name, each in config.containers.items()},
+        images=config.images,
         is_stopped=config.stopped,
     )
 

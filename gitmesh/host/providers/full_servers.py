@@ -87,4 +87,4 @@ def _set_command(consumer: ConsumerSpec, limit: int | str) -> str:
 
 
 def _closing_hint(consumer: ConsumerSpec) -> str:
-    return f"close its connections: gitmesh restart {assignment_of(consumer.to)} --stop-first"
+    return f"close its connections, which interrupts it: gitmesh restart {assignment_of(consumer.to)} --stop-first"

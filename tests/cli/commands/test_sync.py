@@ -202,7 +202,7 @@ def test_edited_tag_is_reported_until_the_digest_changes(mesh: World, release: s
     assert gitmesh("overview", site, "--repo", mesh.mesh).exit_code == 0
     pages = "".join(each.read_text() for each in site.rglob("*.html"))
     assert ">1.77.3</td>" in pages and "notes:1.77.3</dd>" in pages
-    assert ">1.77.5</td>" not in pages
+    assert ">1.77.5</td>" not in pages and ">1.77.5 (same image)</td>" in pages
 
     mesh.edit("modules/notes/module.yaml", ["exceptions", f"1.77.5@{'b' * 12}"], "The same image.")
     assert version() == "1.77.3"
