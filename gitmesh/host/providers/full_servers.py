@@ -87,4 +87,5 @@ def _set_command(consumer: ConsumerSpec, limit: int | str) -> str:
 
 
 def _closing_hint(consumer: ConsumerSpec) -> str:
-    return f"close its connections, which interrupts it: gitmesh restart {assignment_of(consumer.to)} --stop-first"
+    service = assignment_of(consumer.to)
+    return f"close its connections, which interrupts it: gitmesh restart {service} --stop-first"
