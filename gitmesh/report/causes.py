@@ -71,6 +71,8 @@ _NEXT_REPORT_SECONDS = 120
 _SLOW_PULL_SECONDS = 120
 """A report is dated at the start of its pull, which may then download images and start containers."""
 _PULL_INTERVAL_SECONDS = 60
+_NEW_PORT_SECONDS = 600
+"""How long after a deployment a failed probe may still be one that preceded the service's start."""
 _NEXT_CONTROLLER_RUN_SECONDS = 600
 """The time within which the controller's job runs again and is reported."""
 _RANK = {reason: rank for rank, reason in enumerate(Reason)}
@@ -212,7 +214,9 @@ def _unreachable_condition(
     age = nodes[subject_node(target)].age or 0
     # An edge probes a port as soon as it is deployed, which may be long before the service starts.
     is_new_port = (
-        first.reason is Reason.PORT_UNREACHABLE and first.since < status.approved + 2 * _NEXT_REPORT_SECONDS
+        first.reason is Reason.PORT_UNREACHABLE
+        and first.since < status.approved + 2 * _NEXT_REPORT_SECONDS
+        and status.now < status.approved + _NEW_PORT_SECONDS
     )
     starting = _SLOW_PULL_SECONDS if is_new_port else 0
     patience = max(_NEXT_REPORT_SECONDS, starting + _PULL_INTERVAL_SECONDS)

@@ -129,6 +129,12 @@ def test_a_probe_before_the_first_start_is_a_wait(probed, pull_began, approved, 
     assert (overview.wrong, overview.under_way) == (is_wrong, not is_wrong)
 
 
+def test_a_port_that_never_opened_fails_although_its_node_keeps_reporting() -> None:
+    (refused,) = unreachable_conditions(Reason.PORT_UNREACHABLE, [EDGE], APPS[0])
+    status = build_overview(delphi=[replace(refused, since=NOW - 3590)], ages={"athens": 35}).status
+    assert Overview.of(replace(status, approved=NOW - 3600)).wrong
+
+
 @pytest.mark.parametrize("reason", [Reason.AWAITS_RELEASE, Reason.UPDATING, Reason.AWAITS_IMAGE])
 def test_a_probe_during_a_deployment_is_a_wait(reason) -> None:
     refused = unreachable_conditions(Reason.PORT_UNREACHABLE, [EDGE], APPS[0])
