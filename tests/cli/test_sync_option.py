@@ -33,7 +33,7 @@ GITEA = "assignments/athens/gitea.yaml"
 CREATES_A_MESH = {"start", "init", "demo", "genesis", "enrol", "recover"}
 EDITS_NO_MESH_FILE = {
     *("status", "list", "overview", "logs", "show", "explain", "graph", "what-if", "check", "plan", "audit"),
-    "history",
+    *("history", "top"),
     *("approve", "sync", "deploy", "exec", "restart", "doctor", "pull", "boot", "leave", "schema", "help"),
     *("completion", "forge comment", "image outdated", "backup list", "backup run", "catalogue lint"),
     *("vault keys", "vault recover", "vault status", "trust key", "trust show", "node list"),
