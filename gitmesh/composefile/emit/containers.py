@@ -36,7 +36,7 @@ _JOB_KEYS = (
 """The container keys that jobs also support."""
 _KEY_ORDER = (
     *_JOB_KEYS, "hostname", "tmpfs", "publish", "health", "limits", "tty", "shm", "stop", "network", "pid",
-    "capabilities", "privileged",
+    "groups", "capabilities", "privileged",
 )  # fmt: skip
 """The order of a container's keys in module.yaml."""
 ALREADY_DEFAULT = "already the default in a mesh"
