@@ -211,15 +211,15 @@ def test_scheduled_job_runs_now_and_never_beside_another_run(booted: Lab) -> Non
 
 
 def through_forward(booted: Lab, options: str, client: str) -> str:
-    """Return the output of `gitmesh exec OPTIONS`, which forwards the port 15000, and of `client`."""
+    """Return the output of `gitmesh exec OPTIONS`, which forwards the port 18000, and of `client`."""
     script = f"""
         : > ~/forward.log
         gitmesh exec notes@{SECOND} {options} > ~/forward.log & forward=$!
         trap 'kill $forward 2> /dev/null || true' EXIT
-        until grep -q 127.0.0.1:15000 ~/forward.log; do kill -0 $forward; sleep 0.5; done
+        until grep -q 127.0.0.1:18000 ~/forward.log; do kill -0 $forward; sleep 0.5; done
         {client}
         kill $forward; wait $forward || test $? = 130
-        if (: < /dev/tcp/127.0.0.1/15000) 2> /dev/null; then exit 1; fi
+        if (: < /dev/tcp/127.0.0.1/18000) 2> /dev/null; then exit 1; fi
         cat ~/forward.log
     """
     return run(booted, script)
@@ -227,15 +227,15 @@ def through_forward(booted: Lab, options: str, client: str) -> str:
 
 def test_forwarded_ports_pass_isolation_and_reach_the_serving_slot(booted: Lab) -> None:
     through_forward(
-        booted, "--forward 15000:8000", "curl -fsS http://localhost:15000/static/admin/css/base.css"
+        booted, "--forward 18000:8000", "curl -fsS http://localhost:18000/static/admin/css/base.css"
     )
-    talk = "exec 3<> /dev/tcp/127.0.0.1/15000; printf '{}' >&3; timeout 10 head -c {} <&3; echo; exec 3<&-"
+    talk = "exec 3<> /dev/tcp/127.0.0.1/18000; printf '{}' >&3; timeout 10 head -c {} <&3; echo; exec 3<&-"
     unpublished = through_forward(
-        booted, "--container redis --forward 15000:6379", talk.format(r"PING\r\n", 7)
+        booted, "--container redis --forward 18000:6379", talk.format(r"PING\r\n", 7)
     )
     assert "-NOAUTH" in unpublished.split()
     ssl_request = r"\x00\x00\x00\x08\x04\xd2\x16\x2f"
-    words = through_forward(booted, "--db --forward 15000", talk.format(ssl_request, 1)).split()
+    words = through_forward(booted, "--db --forward 18000", talk.format(ssl_request, 1)).split()
     user = run(booted, f"gitmesh exec notes@{SECOND} --db -- -Atc 'select session_user'").strip()
     assert {"N", "S"} & set(words) and user in words
 

@@ -127,8 +127,8 @@ def test_releases_that_get_the_current_modules_accept_them(tmp_path_factory, rel
     world.edit("mesh.yaml", ["gitmesh"], release)
     settings = {"mesh.yaml": (world.mesh / "mesh.yaml").read_bytes()}
     for path, blob in readable_by(settings, release_files()).items():
-        if path.startswith("modules/registry/"):
-            continue  # `add` refuses it with `release-needed`
+        if path.startswith(("modules/alerts/", "modules/registry/")):
+            continue  # `add` refuses them with `release-needed`
         world.write(path, re.sub(r"(?m)^( +image: [^@\s]+)(?=\s)", rf"\1@sha256:{'a' * 64}", blob.decode()))
     world.commit_push()
     checked = program.run("check", "--repo", world.mesh, "--format=json")
