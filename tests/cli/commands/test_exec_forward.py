@@ -33,7 +33,7 @@ Host *
   UserKnownHostsFile {folder}/known_hosts
   GatewayPorts yes
   ControlMaster auto
-  ControlPath {folder}/m
+  ControlPath /tmp/gitmesh-forward-%C
   ControlPersist 2
 """
 
