@@ -33,6 +33,7 @@ from gitmesh.report.node_details import node_lines
 from gitmesh.report.rollouts import ROLLOUT_REASONS
 from gitmesh.report.safe import safe
 from gitmesh.report.screen import PIPE, Screen
+from gitmesh.report.serving import Serving, serving_versions
 from gitmesh.report.ssh_commands import Ssh, hint_with_ssh, with_ssh
 from gitmesh.report.stages import stage_lines
 from gitmesh.report.states import HEALTHY, states_by_name
@@ -435,10 +436,11 @@ def _deploy_line(overview: Overview) -> str:
     line = f"deploy {status.seq} of commit {status.commit[:12]}: approved {approved}"
     if not nodes:
         return line
-    return (
-        f"{line}, accepted by {_describe_subset(accepted, nodes)}, "
-        f"healthy on {_describe_subset(healthy, nodes)}"
-    )
+    line += f", accepted by {_describe_subset(accepted, nodes)}"
+    previous = [id_ for id_, each in serving_versions(status).items() if each is Serving.PREVIOUS]
+    if healthy or not previous:  # "healthy on no node" would suggest an outage
+        line += f", healthy on {_describe_subset(healthy, nodes)}"
+    return f"{line}; still serving the previous version: {join_with_and(previous)}" if previous else line
 
 
 def _describe_subset(subset: Sequence[str], nodes: Sequence[str]) -> str:

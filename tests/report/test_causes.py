@@ -89,6 +89,15 @@ def test_rejected_release_hides_no_refusal_by_its_database() -> None:
     assert list(node_lines(overview.status, overview.states))[1].split()[:2] == [APPS[0], "rolled-back:"]
 
 
+def test_every_view_shows_that_a_service_with_a_rejected_release_serves() -> None:
+    status = build_overview(athens=[failed(APPS[0], Reason.ROLLED_BACK)]).status
+    athens = replace(status.nodes[0], assignments={APPS[0]: "rolled-back"})
+    whole = Overview.of(replace(status, nodes=[athens, *status.nodes[1:]]))
+    for overview in (whole, whole.about(["gitea"])):
+        (line,) = (each for each in render(overview).splitlines() if status.commit[:12] in each)
+        assert APPS[0] in line and "no node" not in line
+
+
 def test_full_server_is_the_only_cause_of_its_unhealthy_consumers() -> None:
     full = failed(DATABASE, Reason.PROVIDER_REFUSED)
     server = [full, Condition(DATABASE, Reason.AWAITS_BACKEND, "is not accepting requests")]
