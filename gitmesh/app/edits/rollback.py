@@ -3,25 +3,35 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
 from gitmesh.app.checks.plan import PlannedChange, plan_checkout
 from gitmesh.app.edits.earlier_config import choice_keys, keeps_module_edits, kept_shared_files
-from gitmesh.app.edits.rollback_target import EarlierVersion, SkippedConfig, previous_target, target_at
+from gitmesh.app.edits.rollback_target import (
+    EarlierVersion,
+    SkippedConfig,
+    last_healthy_mesh,
+    previous_target,
+    target_at,
+)
 from gitmesh.app.edits.save_edits import Changes, MeshEdit
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted
+from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.image_overrides import effective_pins, image_owners, module_with_images
+from gitmesh.core.model.image_versions import distinct_tags
 from gitmesh.core.model.mesh import Assignment, Mesh, Module
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.refusal import Code
+from gitmesh.core.model.schedule import RELEASE
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
 from gitmesh.core.resolve.choose import follows_choose
+from gitmesh.report.outcomes import change_failure, node_running
 from gitmesh.report.serving import Serving, serving_versions
 from gitmesh.report.status import MeshStatus
 from gitmesh.report.wording import join_with_and
@@ -57,11 +67,15 @@ def plan_rollback(checkout: Checkout, name: str, to: str | None, status: MeshSta
     """
     _check_not_removed(checkout.require_settings(), name)
     service = require_assignment(checkout, name)
+    on_previous, serving = _serving_previous(status), {}
     if to is None:
-        target, on_previous = previous_target(checkout, service, status), _serving_previous(status)
+        target = previous_target(checkout, service, status)
     else:  # the commit may be older than the version that is serving
-        target, on_previous = target_at(checkout, service, to, status), set()
-    version, cautions = target.version, list(target.doubts)
+        target = target_at(checkout, service, to, status)
+        if service.id in on_previous and (mesh := last_healthy_mesh(checkout, service.id, status)):
+            serving[service.id] = mesh
+        on_previous = set()
+    version, cautions, notes = target.version, list(target.doubts), list(target.notes)
     changes = _changes_between(checkout, version.restored)
     if changes and has_uncommitted(checkout.folder, *changes):
         raise CommandError(
@@ -74,8 +88,10 @@ def plan_rollback(checkout: Checkout, name: str, to: str | None, status: MeshSta
     if others:
         cautions.append(f"this also changes {', '.join(others)}")
     if changes:
-        cautions += _data_cautions(change, [service.id, *others], on_previous)
+        cautions += _data_cautions(change, [service.id, *others], on_previous, serving)
         cautions += _lasting_changes(version, service)
+        notes += _rejected_release_jobs(change, service.id, status)
+        notes += _kept_module_images(version, service)
     up_to_date = {service.at.file: checkout.files[service.at.file]}
     commit = version.earlier.commit
     assert commit is not None
@@ -83,7 +99,7 @@ def plan_rollback(checkout: Checkout, name: str, to: str | None, status: MeshSta
         service=service.id,
         commit=commit,
         skipped=target.skipped,
-        notes=[*target.notes, *(_kept_module_images(version, service) if changes else ())],
+        notes=notes,
         edit=MeshEdit(checkout, changes or up_to_date, [service.id, *others]),
         change=change,
         others=others,
@@ -152,9 +168,15 @@ def _other_services(checkout: Checkout, restored: Checkout, from_deployed: MeshP
 
 
 def _data_cautions(
-    change: PlannedChange, services: Collection[str], on_previous: Collection[str]
+    change: PlannedChange,
+    services: Collection[str],
+    on_previous: Collection[str],
+    serving: Mapping[str, Mesh],
 ) -> Iterator[str]:
-    """Yield the risks to the data of `services`. Raises RefusedError if the plan would move their data."""
+    """Yield the risks to the data of `services`. Raises RefusedError if the plan would move their data.
+
+    `serving` has the mesh from which a service runs, if that is known not to be the deployed one.
+    """
     for id_ in services:
         for step in _steps_of(change.plan, id_):
             if step.verb in _MOVES:
@@ -166,14 +188,35 @@ def _data_cautions(
                 yield "; ".join((f"the data of {id_} is affected: {step.verb} {step.subject}", *step.why))
         if id_ in on_previous:
             continue  # an earlier image already runs on this data
-        deployed, restored = (_running_module(each.mesh, id_) for each in (change.base, change.head))
-        recorded = change.base.record.of(id_)
-        has_data = recorded.places or recorded.resources
-        if has_data and deployed and restored and _replaces_migrating_image(deployed, restored):
+        current = _running_module(serving.get(id_, change.base.mesh), id_)
+        restored = _running_module(change.head.mesh, id_)
+        if _has_data(change, id_) and current and restored and _replaces_migrating_image(current, restored):
+            tags = ", ".join(distinct_tags(each.image for each in current.containers.values()))
+            image = f"the serving version {tags}" if id_ in serving else "the current image"
             yield (
-                f"if the current image has migrated the data of {id_}, the earlier image may damage it; "
+                f"if {image} has migrated the data of {id_}, the earlier image may damage it; "
                 f"to reset both instead, which discards newer data, run: gitmesh restore {id_} --at TIME"
             )
+
+
+def _has_data(change: PlannedChange, id_: str) -> bool:
+    recorded = change.base.record.of(id_)
+    return bool(recorded.places or recorded.resources)
+
+
+def _rejected_release_jobs(change: PlannedChange, id_: str, status: MeshStatus | None) -> Iterator[str]:
+    """Yield a note if a rejected image has run release jobs, which start before its containers."""
+    node = node_running(status, id_) if status else None
+    failure = change_failure(status, node, id_) if status and node else None
+    rejected, restored = (_running_module(each.mesh, id_) for each in (change.base, change.head))
+    if failure not in (Reason.ROLLED_BACK, Reason.RELEASE_FAILED) or not rejected or not restored:
+        return
+    has_job = any(each.schedule == RELEASE for each in rejected.jobs.values())
+    if has_job and _has_data(change, id_) and _replaces_migrating_image(rejected, restored):
+        yield (
+            f"the rejected version has run a release job, whose changes to the data of {id_} stay; "
+            f"to undo them too, which discards newer data, run: gitmesh restore {id_} --at TIME"
+        )
 
 
 def _running_module(mesh: Mesh, id_: str) -> Module | None:

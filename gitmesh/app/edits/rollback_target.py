@@ -13,7 +13,7 @@ from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.mesh import Assignment
+from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult, outcome_of_approval
 from gitmesh.repo.git.approved_commit import deployed_commits
 from gitmesh.repo.git.history import distinct_versions
@@ -157,6 +157,14 @@ def target_at(
     if outcome and outcome.reason:
         return RollbackTarget(version, notes=[f"that configuration has failed before ({outcome.reason})"])
     return RollbackTarget(version)
+
+
+def last_healthy_mesh(checkout: Checkout, id_: str, status: MeshStatus | None) -> Mesh | None:
+    """Return the mesh of the latest deployment in which the service was reported healthy, if any."""
+    for commit, outcome in _outcomes_by_commit(checkout, id_, status).items():
+        if outcome and outcome.result is ConfigResult.HEALTHY:
+            return open_mesh(checkout.folder, commit, like=checkout).mesh
+    return None
 
 
 def _search_history(checkout: Checkout, service: Assignment, status: MeshStatus | None) -> _HistorySearch:

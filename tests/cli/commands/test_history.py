@@ -40,12 +40,12 @@ def world(tmp_path, monkeypatch):
     return made
 
 
-def write_version(world, number, greeting="good"):
-    world.write("modules/web/module.yaml", MODULE % (number, str(number) * 64, greeting))
+def write_version(world, number, greeting="good", more=""):
+    world.write("modules/web/module.yaml", MODULE % (number, str(number) * 64, greeting) + more)
 
 
-def release(world, number, greeting="good"):
-    write_version(world, number, greeting)
+def release(world, number, greeting="good", more=""):
+    write_version(world, number, greeting, more)
     commit = deploy(world)
     settle(world)
     return commit
@@ -116,6 +116,28 @@ def test_outcomes_and_the_serving_version(world, monkeypatch):
     assert SiteRenderer(snapshot_of(world)).render("services/web@athens.html").decode() == page
     roll_back(world, f"web --to {good[:10]} --yes")
     assert not changed_since(world, good)
+
+
+@pytest.mark.parametrize("has_job", [False, True])
+def test_rollback_warns_only_about_migrations_that_may_have_run(world, has_job):
+    database = "requires:\n  database: {module: postgres-database}\n"
+    job = "jobs:\n  migrate: {at: release, like: web, command: [migrate]}\n"
+    world.write("modules/web/module.yaml", MODULE % (3, "3" * 64, "good") + database)
+    older = deploy(world)
+    for _ in range(3):
+        world.round()
+    serving = release(world, 4, more=database)
+    release(world, 5, "bad", database + job * has_job)
+
+    def warnings(commit):
+        done = gitmesh("rollback", "web", "--to", commit, "--yes", "--format=json", "--repo", world.mesh)
+        git(world.mesh, "checkout", ".")
+        to_confirm = validated_json("edited", done)["rollback"]["warnings"]
+        return to_confirm, done.stderr.count("gitmesh restore web@athens") - len(to_confirm)
+
+    assert warnings(serving) == ([], has_job)
+    (to_confirm,), notes = warnings(older)
+    assert "v4" in to_confirm and notes == has_job
 
 
 def test_older_formats_show_only_the_current_outcome(world):
