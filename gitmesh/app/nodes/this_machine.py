@@ -67,6 +67,8 @@ def pull_once(
     take_over: Collection[str] = (),
     timed: bool = False,
     progress: Callable[[str], None] = lambda _: None,
+    *,
+    on_wait: Callable[[str], None] | None = None,
 ) -> PullResult:
     """Run one pull, after waiting for any pull in progress. Raises `CommandError`.
 
@@ -94,7 +96,7 @@ def pull_once(
                     timed=timed,
                     progress=progress,
                 )
-            with exclusive_lock(root / HOME, announce_lock_wait):
+            with exclusive_lock(root / HOME, on_wait or announce_lock_wait):
                 pass
     except NotEnrolledError as error:
         if in_a_clone() and not (root / NODE_FILE).exists():

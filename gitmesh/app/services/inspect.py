@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.log import announce_lock_wait, warn
+from gitmesh.app.log import warn
 from gitmesh.app.names import matching_ids
 from gitmesh.app.remote.access import local_assignment, node_errors, require_running
 from gitmesh.app.signals import interrupt_only_once
@@ -102,31 +103,34 @@ def deployed_connection_limits(name: str, repo: Path | None, credentials: Path |
 
 
 def restart_service(
-    root: Path, name: str, container: str | None, on_start: Callable[[str], None], *, stop_first: bool = False
+    root: Path, name: str, container: str | None, on_step: Callable[[str], None], *, stop_first: bool = False
 ) -> tuple[str, RestartOutcome]:
     """Restart a service, or one `container`, and return the assignment ID and the outcome.
 
-    `on_start` receives the ID before the restart. Raises `CommandError` if a container is unhealthy.
+    `on_step` receives each step, repeatedly while it lasts. Raises `CommandError` unless it ends healthy.
     """
     from gitmesh.app.nodes.this_machine import pull_once
     from gitmesh.host.node.installation import read_installation
-    from gitmesh.host.operate.restart import OldContainerKeptError, UpdateFailedError
+    from gitmesh.host.operate.restart import OldContainerKeptError, RestartListener, UpdateFailedError
     from gitmesh.host.operate.restart import restart as restart_here
+
+    @cache  # the node's own pulls take the lock again between the steps
+    def announce_wait_once(_holder: str) -> None:
+        on_step("waiting for a pull or another gitmesh command on the node to finish")
 
     with node_errors("restart"):
         declaration, id_ = local_assignment(root, name)
         require_running(declaration, id_)
-        names = _select_containers(container, id_, list(declaration.assignments[id_].containers))
-        on_start(id_)
+        _select_containers(container, id_, list(declaration.assignments[id_].containers))
         try:
             outcome = restart_here(
                 read_installation(root),
                 declaration,
                 id_,
-                containers=names,
+                container=container,
                 now=int(time.time()),
-                on_wait=announce_lock_wait,
-                stop_first=(lambda: pull_once(root)) if stop_first else None,
+                listener=RestartListener(announce_wait_once, on_step),
+                stop_first=(lambda: pull_once(root, on_wait=announce_wait_once)) if stop_first else None,
             )
         except OldContainerKeptError as error:
             raise CommandError(

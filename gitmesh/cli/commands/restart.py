@@ -16,7 +16,7 @@ from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.options import format_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.progress import progress_line
+from gitmesh.cli.output.progress import log_steps
 from gitmesh.core.model.format_versions import V0_5
 
 
@@ -44,9 +44,9 @@ def restart(
     1 if the service does not become healthy.
 
     Use --stop-first if a start-first container's successor cannot start beside it, for example because the
-    old one holds all database connections. It also applies an update or rollback that is waiting, or that
-    failed before it received traffic. If that version fails again, the service is down until the node has
-    rolled it back, and the command waits for that.
+    old one holds all database connections. It restarts the version that is serving. The exception is a
+    waiting or rejected rollback, which it applies if that configuration has been healthy on the node. If that
+    fails, the service is down until the node has restored the previous version.
     """
     with report_errors_as(form):
         target = Target.of(name, on, root, repo, credentials)
@@ -55,14 +55,7 @@ def restart(
         options = (container and f"--container={container}", "--stop-first" * stop_first, f"--format={form}")
         refresh = partial(refresh_reports, target.name, repo, credentials)
         forward_if_remote(target, "restart", *options, on_success=refresh)
-        with progress_line() as show_progress:
-            id_, outcome = restart_service(
-                root,
-                target.name,
-                container,
-                lambda id_: show_progress(f"restarting {id_}"),
-                stop_first=stop_first,
-            )
+        id_, outcome = restart_service(root, target.name, container, log_steps(), stop_first=stop_first)
     document = {"v": 1, "assignment": id_, "restarted": list(outcome.health)}
     text = f"restarted {id_}: {', '.join(outcome.health)}"
     if outcome.updated_to is not None:

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 import click
 
 from gitmesh.cli.output.terminal import supports_colour
+from gitmesh.report.safe import safe
 
 _LONG_RUN_CPU_SECONDS = 2
 
@@ -35,6 +36,21 @@ def log_periodically(prefix: str = "", seconds: float = 10) -> Callable[[str], N
         if time.monotonic() - last >= seconds:
             last = time.monotonic()
             click.echo(prefix + text, err=True)
+
+    return log
+
+
+def log_steps(seconds: float = 10) -> Callable[[str], None]:
+    """Return a function that prints each new step with the elapsed time, and a sign of life if it lasts."""
+    began = printed = time.monotonic()
+    current = ""
+
+    def log(step: str) -> None:
+        nonlocal current, printed
+        now = time.monotonic()
+        if step != current or now - printed >= seconds:
+            click.echo(f"{now - began:4.0f}s  {'still waiting' if step == current else safe(step)}", err=True)
+            current, printed = step, now
 
     return log
 

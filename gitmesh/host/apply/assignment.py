@@ -60,6 +60,7 @@ class AssignmentUpdate:
         self._known = before is not None
         self._before = before or AppliedAssignment(APPLIED)
         self._previous_bundle = self._before.bundle  # a start-first switch advances `_before`
+        self._stops_first = self._before.stop_first == filled.digest
         self._placement = Placement()
         self._replacement = Replacement(root, runtime, self.id, self._before)
         self._observe()
@@ -141,7 +142,7 @@ class AssignmentUpdate:
         if not self._before.slots or not self._was_observed:
             return
         with self._replacing() as replacement:
-            outgoing = [] if self.held or self._before.stop_first else self._outgoing_slots(has_failed)
+            outgoing = [] if self.held or self._stops_first else self._outgoing_slots(has_failed)
             if outgoing:
                 self.held = self._deferred = True
                 self._updating = not was_rejected
@@ -309,7 +310,7 @@ class AssignmentUpdate:
                 self._runtime.start(self._filled, name)
                 self._unstarted.remove(name)
                 self._started.append(name)
-                was_requested = resumed or self._before.stop_first
+                was_requested = resumed or self._stops_first
                 if (
                     not was_requested
                     and self._before.containers.get(name) == self._filled.containers[name].marks

@@ -28,7 +28,7 @@ from gitmesh.host.apply.history import (
     suspend_health_watch,
     update_histories,
 )
-from gitmesh.host.apply.outcome_log import has_worked
+from gitmesh.host.apply.outcome_log import may_apply_stop_first
 from gitmesh.host.apply.overrides import exclude_paused, manual_overrides, with_due_stops
 from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.apply.result import ApplyResult
@@ -302,15 +302,11 @@ class _Convergence:
         return with_runtime_reports(summary, self._runtime, checkup.serving, self._paused_versions)
 
     def _may_start_alone(self, id_: str) -> bool:
-        """Return whether a rejected version has the serving one's images, or has worked here before."""
+        """Return whether the newest version was rejected, and `restart --stop-first` would apply it."""
         new = self._newest.assignments[id_]
         if not was_rejected(self._histories.get(id_), new):
             return False
-        bundle = self._applied()[id_].bundle
-        serving = self._earlier(bundle, id_) if bundle else None
-        images = {each.image for each in serving.spec.containers.values()} if serving else set()
-        has_new_image = any(each.image not in images for each in new.spec.containers.values())
-        return not has_new_image or has_worked(self._root, new)
+        return may_apply_stop_first(self._root, new, self._applied()[id_])
 
     def _check_outgoing(self, chosen: ChosenVersions) -> dict[str, tuple[HealthSample, ...]]:
         """Return the unhealthy containers that serve in place of a deferred version, without judging it."""

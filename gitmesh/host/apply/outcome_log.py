@@ -26,9 +26,10 @@ from gitmesh.core.model.service_outcomes import (
 )
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.summary import ApplySummary
+from gitmesh.host.apply.versions import has_rotated_secret
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.home import HOME
-from gitmesh.host.node.state import RunHistory, StateStore
+from gitmesh.host.node.state import AppliedAssignment, RunHistory, StateStore
 
 _OUTCOMES = f"{HOME}/outcomes.json"
 _MAX_DEPARTED = 10
@@ -66,8 +67,14 @@ def logged_outcomes(root: RootDir, node: str) -> dict[str, tuple[ConfigOutcome, 
     return {f"{name}@{node}": tuple(each.outcome for each in log) for name, log in _load(root).items()}
 
 
-def has_worked(root: RootDir, version: FilledAssignment) -> bool:
-    """Return whether the configuration of `version` is logged as healthy, like the target of a rollback."""
+def may_apply_stop_first(root: RootDir, version: FilledAssignment, applied: AppliedAssignment) -> bool:
+    """Return whether the serving containers may be stopped for a `version` that has not started beside them.
+
+    Its configuration must have been healthy here, like the target of a rollback. A changed secret is untried,
+    and no rollback would bring the old one back.
+    """
+    if has_rotated_secret(version, applied):
+        return False
     config, log = _fingerprint(version.spec), _load(root).get(module_of(version.id), ())
     return any(each.config == config and each.outcome.result is ConfigResult.HEALTHY for each in log)
 

@@ -70,7 +70,7 @@ def choose_versions(
             if history.worked == bundle or (previous is not None and previous.digest == new.digest):
                 chosen.outages.add(id_)
         elif new is not None and (previous is None or previous.digest != new.digest):
-            if previous is None and _has_rotated_secret(new, was):
+            if previous is None and has_rotated_secret(new, was):
                 continue  # only the new version can receive the secret, and a rotation never waits
             chosen.held.append(id_)
         if previous is None or chosen.no_rollback_reasons.get(id_):
@@ -109,10 +109,10 @@ def _needs_secret_first(
     serving: FilledAssignment, new: FilledAssignment, was: AppliedAssignment, history: RunHistory
 ) -> bool:
     is_untried = serving.digest not in (was.digest, new.digest, *history.bad)
-    return is_untried and _has_rotated_secret(serving, was)
+    return is_untried and has_rotated_secret(serving, was)
 
 
-def _has_rotated_secret(new: FilledAssignment, was: AppliedAssignment) -> bool:
+def has_rotated_secret(new: FilledAssignment, was: AppliedAssignment) -> bool:
     running = {part: mark for e in was.containers.values() for part, mark in {**e.frame, **e.content}.items()}
     wanted = (item for e in new.containers.values() for item in {**e.marks.frame, **e.marks.content}.items())
     return any(part.startswith(SECRET_PART) and running.get(part, mark) != mark for part, mark in wanted)

@@ -94,8 +94,8 @@ class AppliedAssignment(Struct, frozen=True):
     """The slot that serves each start-first container. The other fields know it by that name."""
     candidates: Mapping[str, Candidate] = field(default_factory=dict)
     draining: Mapping[str, Drain] = field(default_factory=dict)
-    stop_first: bool = False
-    """Whether an operator asked for the next update to stop the old containers first."""
+    stop_first: str = ""
+    """The digest of the version for which an operator asked to stop the old containers first."""
 
 
 class AppliedState(Struct, frozen=True):

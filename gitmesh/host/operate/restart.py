@@ -18,7 +18,9 @@ from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.apply.due_jobs import due_jobs
 from gitmesh.host.apply.history import restart_health_watch
 from gitmesh.host.apply.order import container_order
+from gitmesh.host.apply.outcome_log import may_apply_stop_first
 from gitmesh.host.apply.update import apply
+from gitmesh.host.apply.versions import was_rejected
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.data_lock import is_fenced
@@ -28,7 +30,7 @@ from gitmesh.host.node.outbox import load_outbox
 from gitmesh.host.node.pause import active_pause, pause_assignment, paused_assignments
 from gitmesh.host.node.programs import ContainerError, has_systemd
 from gitmesh.host.node.release_ledger import load_ledger
-from gitmesh.host.node.state import AppliedAssignment, StateStore
+from gitmesh.host.node.state import APPLIED, AppliedAssignment, StateStore
 from gitmesh.host.pull.extra_pulls import schedule_extra_pulls
 from gitmesh.host.pull.last_applied import last_applied
 from gitmesh.host.pull.local_node import LocalNode
@@ -61,6 +63,13 @@ class RestartOutcome(Struct, frozen=True):
     updated_to: tuple[str, ...] | None = None
 
 
+class RestartListener(Struct, frozen=True):
+    """`on_wait` receives the holder of a lock. `on_step` receives each step, repeatedly while it lasts."""
+
+    on_wait: Callable[[str], None]
+    on_step: Callable[[str], None]
+
+
 def resume(installation: Installation, declaration: Declaration, id_: str, now: int) -> str:
     """End the assignment's pause, and let pulls start its manually stopped containers.
 
@@ -79,27 +88,30 @@ def restart(
     declaration: Declaration,
     id_: str,
     *,
-    containers: Collection[str],
+    container: str | None,
     now: int,
-    on_wait: Callable[[str], None],
+    listener: RestartListener,
     stop_first: Callable[[], PullResult] | None = None,
 ) -> RestartOutcome:
-    """Restart `containers`, and return their health once each is healthy, has failed or timed out.
+    """Restart the serving containers, or one `container`, and wait until each is healthy or has failed.
 
-    With `stop_first`, which runs a pull, no container starts beside its predecessor, and an unfinished update
-    is applied or, with `UpdateFailedError`, rolled back.
-    A running pull would treat the restart as drift, so this calls `on_wait` and waits for it. Raises
-    `ContainerError` and the errors of `pull`.
+    With `stop_first`, which runs a pull, no container starts beside its predecessor, and an unfinished return
+    to a version that has worked is applied or, with `UpdateFailedError`, rolled back.
+    A running pull would treat the restart as drift, so this waits for it. Raises `ContainerError` and the
+    errors of `pull`.
     """
     with RootDir(installation.root) as root, ExitStack() as afterwards:
         node = LocalNode.read(installation, root, now)
         afterwards.callback(_report_soon, node, declaration, id_)
-        before = _applied_digest(node, id_)
+        before = node.state.applied().assignments.get(id_, AppliedAssignment(APPLIED))
+        # The serving version may have other containers than the declared one.
+        known = {*declaration.assignments[id_].containers, *map(declared_name, before.containers)}
+        containers = {container} if container else known
         if stop_first:
-            replaced = _update_stop_first(node, declaration, id_, containers, on_wait, pull=stop_first)
+            replaced = _update_stop_first(node, declaration, id_, containers, listener, pull=stop_first)
         else:
-            replaced = _restart_start_first(node, declaration, id_, containers, on_wait)
-        with exclusive_lock(installation.root / HOME, on_wait):
+            replaced = _restart_start_first(node, declaration, id_, containers, listener)
+        with exclusive_lock(installation.root / HOME, listener.on_wait):
             filled = last_applied(node).get(id_)
             runtime = create_runtime(root, declaration, Values(), installation.runtime)
             if filled is None or not runtime.starts_containers:
@@ -109,25 +121,47 @@ def restart(
                 raise ContainerError(
                     f"{id_} cannot start until its release jobs succeed; see `gitmesh status`"
                 )
-            filled = in_slots(filled, node.state.slots(id_))
-            order = [each for each in container_order(filled) if declared_name(each) in containers]
+            if container and container not in filled.containers:
+                raise ContainerError(f"{id_} runs {_version(filled)}, which has no container {container}")
+            slotted = in_slots(filled, node.state.slots(id_))
             # Let systemd both stop and start, so that Ctrl-C or a lost connection leaves nothing stopped.
-            for name in order:
-                if declared_name(name) not in replaced:
-                    runtime.restart(filled, name)
-        end = time.monotonic() + max(
-            (health_timeout(filled.containers[each].spec) for each in order), default=0
-        )
-        while True:
-            # A runtime caches container state, so each poll needs a new instance.
-            runtime = create_runtime(root, declaration, Values(), installation.runtime)
-            found = {declared_name(name): runtime.health(filled, name) for name in order}
-            starting = any(not each.works and each.reason is Reason.STARTING for each in found.values())
-            if not starting or time.monotonic() > end:
-                tags = distinct_tags(each.image for each in filled.spec.containers.values())
-                is_updated = stop_first and replaced and _applied_digest(node, id_) != before
-                return RestartOutcome(found, tags if is_updated else None)
-            time.sleep(1)
+            for slot in container_order(slotted):
+                if (name := declared_name(slot)) in containers and name not in replaced:
+                    listener.on_step(f"stopping {name} of {id_} and starting {_version(filled)} again")
+                    runtime.restart(slotted, slot)
+        health = _await_health(node, declaration, filled, containers, listener)
+        is_updated = stop_first and replaced and _applied_digest(node, id_) != before.digest
+        return RestartOutcome(health, _tags(filled) if is_updated else None)
+
+
+def _await_health(
+    node: LocalNode,
+    declaration: Declaration,
+    filled: FilledAssignment,
+    containers: Collection[str],
+    listener: RestartListener,
+) -> dict[str, Health]:
+    """Return the health of `containers` once none is starting, or after their timeout."""
+    names = [each for each in container_order(filled) if each in containers]
+    end = time.monotonic() + max((health_timeout(filled.containers[each].spec) for each in names), default=0)
+    while True:
+        # A runtime caches container state, and a pull may switch to a candidate, so each poll reads both.
+        runtime = create_runtime(node.root, declaration, Values(), node.installed.runtime)
+        slots = node.state.slots(filled.id)
+        found = {name: runtime.health(in_slots(filled, slots), slots.get(name, name)) for name in names}
+        starting = [name for name, each in found.items() if not each.works and each.reason is Reason.STARTING]
+        if not starting or time.monotonic() > end:
+            return found
+        listener.on_step(f"waiting for {', '.join(starting)} to become healthy")
+        time.sleep(1)
+
+
+def _tags(version: FilledAssignment) -> tuple[str, ...]:
+    return distinct_tags(each.image for each in version.spec.containers.values())
+
+
+def _version(version: FilledAssignment) -> str:
+    return f"version {', '.join(_tags(version))}"
 
 
 def _update_stop_first(
@@ -135,33 +169,49 @@ def _update_stop_first(
     declaration: Declaration,
     id_: str,
     containers: Collection[str],
-    on_wait: Callable[[str], None],
+    listener: RestartListener,
     *,
     pull: Callable[[], PullResult],
 ) -> Collection[str]:
-    """Apply a rejected or pending start-first update in place, and return the recreated `containers`.
+    """Apply an unfinished start-first update in place if that is allowed, and return the new `containers`.
 
     Pulls do the work, so the usual checks and the automatic rollback apply, and the node's own pulls finish
     it if this command is interrupted.
     """
-    lock = partial(exclusive_lock, node.root.path / HOME, on_wait)
+    lock = partial(exclusive_lock, node.root.path / HOME, listener.on_wait)
     with lock():
         runtime = create_runtime(node.root, declaration, Values(), node.installed.runtime)
         if not node.state.slots(id_) or _is_paused(node, id_) or runtime.overruled(id_):
             return ()
-        if not request_stop_first(node.state, id_, containers):
+        update = _unfinished_update(node, id_)
+        if update is None:
             return ()
+        if not may_apply_stop_first(node.root, update, node.state.applied().assignments[id_]):
+            listener.on_step(_describe_skipped(node, update))
+            return ()
+        listener.on_step(
+            f"stopping {id_} and starting the deployed configuration ({_version(update)}), "
+            "which has worked here before"
+        )
+        request_stop_first(node.state, id_, update.digest, containers)
         if id_ in (histories := node.state.run_histories()):  # an earlier failure must not end the wait
             node.state.save_run_histories({**histories, id_: restart_health_watch(histories[id_], node.now)})
     result = pull()
     with lock():
         record = node.state.applied().assignments.get(id_)
-        if record is not None and record.stop_first:  # a later release must not inherit the request
-            node.state.save_assignment(id_, replace(record, stop_first=False))
+        if record is not None and record.stop_first:  # no later pull may interrupt the service unasked
+            node.state.save_assignment(id_, replace(record, stop_first=""))
     if record is None or record.stopped or record.stop_first:
         raise ContainerError(f"{id_} cannot be updated now; see `gitmesh status {id_}`")
     timeout = max(map(health_timeout, declaration.assignments[id_].containers.values()))
-    result = _pull_until_judged(node, id_, pull, 2 * timeout + _PULL_MARGIN_SECONDS) or result
+    start = time.monotonic()
+    while _judged_health(node, id_) is AssignmentHealth.STARTING:
+        waited = time.monotonic() - start
+        if waited >= 2 * timeout + _PULL_MARGIN_SECONDS:
+            break
+        listener.on_step(_describe_wait(id_, result))
+        time.sleep(min(1 + waited // 30, _MAX_PULL_INTERVAL))
+        result = pull()
     works = _judged_health(node, id_) is AssignmentHealth.WORKS
     for each in result.conditions:
         if (each.subject, each.reason) == (id_, Reason.ROLLED_BACK):
@@ -176,15 +226,29 @@ def _update_stop_first(
     return containers
 
 
-def _pull_until_judged(
-    node: LocalNode, id_: str, pull: Callable[[], PullResult], within: int
-) -> PullResult | None:
-    """Pull until the new or the restored version works or has failed, and return the last pull's result."""
-    start, result = time.monotonic(), None
-    while _judged_health(node, id_) is AssignmentHealth.STARTING and time.monotonic() - start < within:
-        time.sleep(min(1 + (time.monotonic() - start) // 30, _MAX_PULL_INTERVAL))
-        result = pull()
-    return result
+def _unfinished_update(node: LocalNode, id_: str) -> FilledAssignment | None:
+    """Return the declared version if it was rejected, is being checked, or has been requested already."""
+    declared = last_applied(node, version_of=node.state.accepted_name()).get(id_)
+    if declared is None:
+        return None
+    record = node.state.applied().assignments[id_]
+    identities = {each.identity for each in declared.containers.values()}
+    is_checked = any(each.identity in identities for each in record.candidates.values())
+    is_rejected = was_rejected(node.state.run_histories().get(id_), declared)
+    return declared if is_checked or is_rejected or record.stop_first == declared.digest else None
+
+
+def _describe_skipped(node: LocalNode, update: FilledAssignment) -> str:
+    change = f"the deployed change ({_version(update)})"
+    if not was_rejected(node.state.run_histories().get(update.id), update):
+        return f"{change} gets traffic only once it is healthy"
+    return f"{change} stays rejected; to retry it afterwards, run on {node.name}: gitmesh pull --retry"
+
+
+def _describe_wait(id_: str, result: PullResult) -> str:
+    if any((each.subject, each.reason) == (id_, Reason.ROLLED_BACK) for each in result.conditions):
+        return "that version has failed; waiting for the previous version to become healthy"
+    return f"waiting for {id_} to become healthy"
 
 
 def _judged_health(node: LocalNode, id_: str) -> AssignmentHealth:
@@ -202,20 +266,15 @@ def _applied_digest(node: LocalNode, id_: str) -> str:
     return record.digest if record else ""
 
 
-def request_stop_first(state: StateStore, id_: str, containers: Collection[str]) -> bool:
-    """Make the next pull retry an unfinished update stop-first, and return whether there is one."""
+def request_stop_first(state: StateStore, id_: str, digest: str, containers: Collection[str]) -> None:
+    """Make the next pull apply the version `digest` stop-first, even if it was rejected."""
     record, histories = state.applied().assignments[id_], state.run_histories()
-    failures = histories[id_].bad if id_ in histories else {}
-    rejected = {digest for digest, each in failures.items() if each.rejected}
-    if not (rejected or record.candidates or record.stop_first):
-        return False
     selected = (name for name in record.containers if declared_name(name) in containers)
     edited = tuple(sorted({*record.edited, *selected}))
-    state.save_assignment(id_, replace(record, edited=edited, stop_first=True))
-    if rejected:
-        remaining = {digest: each for digest, each in failures.items() if digest not in rejected}
+    state.save_assignment(id_, replace(record, edited=edited, stop_first=digest))
+    if id_ in histories:
+        remaining = {other: each for other, each in histories[id_].bad.items() if other != digest}
         state.save_run_histories({**histories, id_: replace(histories[id_], bad=remaining)})
-    return True
 
 
 def _is_paused(node: LocalNode, id_: str) -> bool:
@@ -235,7 +294,7 @@ def _restart_start_first(
     declaration: Declaration,
     id_: str,
     containers: Collection[str],
-    on_wait: Callable[[str], None],
+    listener: RestartListener,
 ) -> Collection[str]:
     """Replace the running start-first `containers` through an ordinary update, and return their names.
 
@@ -247,7 +306,7 @@ def _restart_start_first(
         return ()  # an update would undo the operator's edits, and no pull would finish it
     lock = partial(exclusive_lock, node.root.path / HOME)
     new_runtime = partial(create_runtime, node.root, declaration, Values(), node.installed.runtime)
-    with lock(on_wait):
+    with lock(listener.on_wait):
         record, runtime = node.state.applied().assignments[id_], new_runtime()
         if record.candidates:
             raise ContainerError(f"{id_} is being updated; wait for it with `gitmesh sync`")
@@ -266,6 +325,7 @@ def _restart_start_first(
             id_, replace(record, edited=tuple(sorted({*record.edited, *old.values()})))
         )
     while True:
+        listener.on_step(f"replacing {', '.join(old)} of {id_} start-first, on {_version(filled)}")
         with lock():
             current = node.state.applied().assignments.get(id_)
             if current is None or _is_superseded(node, filled, record, current):

@@ -6,7 +6,9 @@ import json
 import os
 import shlex
 import subprocess
+from contextlib import nullcontext
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -16,9 +18,12 @@ from gitmesh.app.errors import UsageError
 from gitmesh.app.remote.access import HERE, Route
 from gitmesh.app.services import fresh_reports
 from gitmesh.app.status.mesh_status import PublishedMesh
+from gitmesh.cli.output import progress
 from gitmesh.core.model import codec
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.record import Record
+from gitmesh.host.node.home import BusyError
+from gitmesh.host.operate.restart import RestartOutcome
 from gitmesh.report.what_if import loss_of, render
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.test_json_schemas import validated_json
@@ -171,6 +176,32 @@ def test_restart_refreshes_the_report_of_a_refusing_database(
     monkeypatch.setattr(fresh_reports, "run_as_root", lambda node, *_, **__: pulled.append(node))
     assert gitmesh("restart", "gitea", "--repo", world.mesh).exit_code == 0
     assert pulled == woken
+
+
+def test_restart_prints_each_step_and_the_wait_for_the_lock_once(world: World, monkeypatch) -> None:
+    clock = Mock(return_value=0)
+    monkeypatch.setattr(progress, "time", Mock(monotonic=clock))
+    pull = Mock(side_effect=[BusyError(), None] * 3)
+    monkeypatch.setattr("gitmesh.host.pull.pipeline.pull", pull)
+
+    def taken_lock(_path, on_wait):
+        on_wait("another gitmesh process")
+        return nullcontext()
+
+    def restart(*_, listener, stop_first, **__):
+        monkeypatch.setattr("gitmesh.fsops.exclusive_lock", taken_lock)
+        listener.on_wait("another gitmesh process")
+        for now in (1, 2, 12):
+            clock.return_value = now
+            listener.on_step("a step")
+            stop_first()
+        return RestartOutcome({})
+
+    monkeypatch.setattr("gitmesh.host.operate.restart.restart", restart)
+    done = gitmesh("restart", "gitea", "--stop-first", "--format=json", "--root", world.root("athens"))
+    assert done.exit_code == 0 and pull.call_count == 6, (done.output, done.exception)
+    assert [each.split()[0] for each in done.stderr.splitlines()] == ["0s", "1s", "12s"]
+    assert done.stderr.count("a step") == 1 and json.loads(done.stdout)["assignment"] == "gitea@athens"
 
 
 def test_wrong_node_names_the_assignment(world: World, monkeypatch) -> None:

@@ -67,6 +67,9 @@ class SwitchingRuntime(HealthRuntime):
     def start_candidate(self, filled: FilledAssignment, slot: str) -> None:
         self.start(filled, slot)
 
+    def restart(self, filled: FilledAssignment, container: str) -> None:
+        self.asked.append(f"restart {container}")
+
     def switch(self, assignment: str, slot: str) -> None:
         self.asked.append(f"switch {slot}")
         self.serving = slot
@@ -81,6 +84,9 @@ class SwitchingNode(RollbackNode):
     def __init__(self, path: Path) -> None:
         super().__init__(path)
         self.runtime: SwitchingRuntime = SwitchingRuntime(self.root)
+        self.values = VALUES
+        self.steps: list[tuple[str, list[str]]] = []
+        """Each step that a restart announced, with the runtime's actions until then."""
         self.pull(1, 0)
 
     def pull(self, number: int, now: int) -> list[str]:
@@ -387,26 +393,42 @@ def test_rotation_reaches_the_serving_version_after_a_rejection(node: SwitchingN
         assert (node.path / SECRETS / ID / node.runtime.serving / "password").read_text() == "the next one"
 
 
-def restart_web(node: SwitchingNode, monkeypatch: pytest.MonkeyPatch, stop_first=None):
+def restart_web(node: SwitchingNode, monkeypatch: pytest.MonkeyPatch, stop_first=None, container="web"):
     local = Mock(root=node.root, state=StateStore(node.root), now=100, applied_ids=lambda: [ID])
+    newest = [*node.declared.values()][-1]
+
+    def last_applied(_, version_of=None):
+        declaration = node.declared[node.bundle()] if version_of is None else newest
+        return fill(declaration, node.values).assignments
+
     monkeypatch.setattr(restart, "LocalNode", Mock(read=lambda *_: local))
     monkeypatch.setattr(restart, "create_runtime", lambda *_: node.runtime)
-    monkeypatch.setattr(restart, "last_applied", lambda _: fill(version(1), VALUES).assignments)
+    monkeypatch.setattr(restart, "last_applied", last_applied)
     return restart.restart(
         Mock(root=node.path),
-        version(1),
+        newest,
         ID,
-        containers=["web"],
+        container=container,
         now=100,
-        on_wait=print,
+        listener=restart.RestartListener(
+            print, lambda step: node.steps.append((step, [*node.runtime.asked]))
+        ),
         stop_first=stop_first,
     )
 
 
+def run_once(node: SwitchingNode, declaration: Declaration) -> None:
+    """Let `declaration` be healthy and return to version 1, so that deploying it again is a rollback."""
+    summary = node.settle(2, declaration, 10)
+    record_outcomes(node.root, fill(declaration, VALUES), summary, (), approval=2, now=10)
+    node.pull(1, 20)
+
+
 @pytest.mark.parametrize("is_rejected", [False, True])
-def test_stop_first_restart_applies_the_unfinished_update(
+def test_stop_first_restart_applies_an_unfinished_rollback(
     node: SwitchingNode, monkeypatch: pytest.MonkeyPatch, is_rejected: bool
 ) -> None:
+    run_once(node, version(2))
     node.runtime.broken_slot = "web_b"
     node.pull(2, 100)
     if is_rejected:
@@ -431,9 +453,10 @@ def test_stop_first_restart_applies_the_unfinished_update(
 
 
 @pytest.mark.parametrize("old_version_works", [True, False])
-def test_stop_first_restart_rolls_a_broken_release_back_before_it_ends(
+def test_stop_first_restart_rolls_a_broken_version_back_before_it_ends(
     node: SwitchingNode, monkeypatch: pytest.MonkeyPatch, old_version_works: bool
 ) -> None:
+    run_once(node, version(2))
     node.make_unhealthy(2)
     node.pull(2, 100)
     node.pull(2, 160)
@@ -470,28 +493,63 @@ def test_stop_first_applies_a_release_that_an_older_deploy_rejected(node: Switch
     node.declared["3-x"] = version(1)
     state.save_assignment(ID, replace(state.applied().assignments[ID], bundle="3-x"))
     node.make_unhealthy()
-    assert restart.request_stop_first(state, ID, ["web"])
+    restart.request_stop_first(state, ID, fill(version(2), VALUES).assignments[ID].digest, ["web"])
     assert ID in node.settle(4, version(2), 170).works
 
 
-@pytest.mark.parametrize(
-    ("change", "is_suggested"), [("image", False), ("rollback", True), ("command", True)]
-)
-def test_stop_first_is_suggested_only_with_a_reason(
-    node: SwitchingNode, change: str, is_suggested: bool
+def test_later_release_does_not_inherit_a_stop_first_request(node: SwitchingNode) -> None:
+    requested = fill(version(2), VALUES).assignments[ID].digest
+    restart.request_stop_first(StateStore(node.root), ID, requested, ["web"])
+    node.make_unhealthy(3)
+    assert node.pull(3, 100) == ["start web_b"]
+
+
+@pytest.mark.parametrize("is_rejected", [False, True])
+@pytest.mark.parametrize("change", ["image", "command", "secret", "rollback"])
+def test_stop_first_applies_only_the_rollback_that_status_suggests(
+    node: SwitchingNode, monkeypatch: pytest.MonkeyPatch, change: str, is_rejected: bool
 ) -> None:
-    rejected = version(2)
-    if change != "command":
-        rejected = with_container(rejected, ID, "web", image="docker.io/app:2@sha256:3")
+    deployed = version(1 if change == "secret" else 2)
+    if change in ("image", "rollback"):
+        deployed = with_container(deployed, ID, "web", image="docker.io/app:2@sha256:3")
+    run_once(node, deployed if change in ("secret", "rollback") else version(3))
+    if change == "secret":
+        node.values = rotated(DATABASE, "a wrong one")
+    node.runtime.broken_slot = "web_b"
+    for now in (100, 160) if is_rejected else (100,):
+        summary = node.settle(4, deployed, now, node.values)
+    is_suggested = any("--stop-first" in e.condition.message for e in apply_conditions(deployed, summary))
+    assert is_suggested == (is_rejected and change == "rollback")
+    node.runtime.take()
+
+    def pull() -> Mock:
+        node.settle(4, deployed, 170, node.values)
+        return Mock(conditions=[])
+
+    outcome = restart_web(node, monkeypatch, stop_first=pull)
+    assert outcome.health["web"].works
+    announcement, earlier_actions = node.steps[-1]
+    assert not earlier_actions
     if change == "rollback":
-        summary = node.settle(2, rejected, 10)
-        record_outcomes(node.root, fill(rejected, VALUES), summary, (), approval=2, now=10)
-        node.settle(3, version(1), 20)
+        assert node.bundle() == "4-x" and "version 2" in announcement
+    else:
+        assert node.runtime.take() == ["restart web_a"]
+        assert node.bundle() == "1-x" and "version 1" in announcement
+        assert reasons(node.settle(4, deployed, now + 1, node.values)) == reasons(summary)
+
+
+def test_restart_after_a_rejected_release_replaces_the_serving_containers(
+    node: SwitchingNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app = version(2).assignments[ID]
+    without_worker = replace(app, containers={"web": app.containers["web"]})
     node.make_unhealthy(2)
-    node.settle(4, rejected, 100)
-    (found,) = apply_conditions(rejected, node.settle(4, rejected, 160))
-    assert found.condition.reason is Reason.ROLLED_BACK
-    assert ("--stop-first" in found.condition.message) == is_suggested
+    for now in (100, 160):
+        node.settle(2, replace(DECLARATION, assignments={ID: without_worker}), now)
+    node.runtime.take()
+    outcome = restart_web(node, monkeypatch, container=None)
+    assert node.runtime.take() == ["start web_b", "switch web_b", "stop web_a", "restart worker"]
+    assert node.bundle() == "1-x" and outcome.health.keys() == {"web", "worker"}
 
 
 def test_failure_without_a_change_is_an_outage(node: SwitchingNode) -> None:
@@ -510,9 +568,8 @@ def test_stop_first_restart_needs_no_pull_without_an_update(
     with pytest.raises(restart.OldContainerKeptError):
         restart_web(node, monkeypatch)
     node.runtime.take()
-    monkeypatch.setattr(node.runtime, "restart", in_place := Mock(), raising=False)
     restart_web(node, monkeypatch, stop_first=pytest.fail)
-    assert [each.args[1] for each in in_place.call_args_list] == ["web_a"] and not node.runtime.take()
+    assert node.runtime.take() == ["restart web_a"]
 
 
 def test_restart_fails_if_traffic_cannot_switch(node: SwitchingNode, monkeypatch: pytest.MonkeyPatch) -> None:

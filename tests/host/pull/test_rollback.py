@@ -12,6 +12,8 @@ from gitmesh.core.model.health import Health, HealthState
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.pull import pipeline
+from gitmesh.host.pull.last_applied import last_applied
+from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.steps import apply
 from gitmesh.host.runtimes.base import Runtime
 from gitmesh.host.runtimes.files import FilesRuntime
@@ -86,6 +88,10 @@ def test_bad_deploy_is_rolled_back_and_reported(world: World) -> None:
     pulled = world.pull("athens")
     assert [each.way for each in pulled.stands] == [RunState.ROLLED_BACK]
     assert greeting(world) == "good" and (world.root("athens") / KEY).stat().st_size == 43
+    with RootDir(world.root("athens")) as root:  # `restart --stop-first` finds the failed version like this
+        node = LocalNode.read(world.installed("athens"), root, world.now)
+        declared = last_applied(node, version_of=node.state.accepted_name())["web@athens"]
+        assert list(node.state.run_histories()["web@athens"].bad) == [declared.digest]
     (failed,) = (each.message for each in pulled.failed if each.subject == "web@athens")
     assert "HTTP 503 at /up" in failed and "gitmesh pull --retry" in failed
     done = gitmesh("status", "--repo", world.mesh, "--format", "json")

@@ -43,7 +43,10 @@ import pathlib
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.operate.restart import request_stop_first
-assert request_stop_first(StateStore(RootDir(pathlib.Path("/"))), "app@athens", ["web", "sibling"])
+state = StateStore(RootDir(pathlib.Path("/")))
+rejected = state.run_histories()["app@athens"].bad
+newest = max(rejected, key=lambda digest: rejected[digest].deploy)
+request_stop_first(state, "app@athens", newest, ["web", "sibling"])
 """
 
 
