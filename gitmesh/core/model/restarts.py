@@ -73,13 +73,17 @@ class RestartTally(Struct, frozen=True):
 
 
 class ContainerRestarts(Struct, frozen=True):
-    """The latest `restarts` of a container, oldest first. In a loop, `lines` is its last run's output."""
+    """The latest `restarts` of a container, oldest first.
+
+    If they are a loop or `may_be_loop`, `lines` is its last run's output.
+    """
 
     assignment: str
     container: str
     restarts: tuple[Restart, ...]
     is_loop: bool = False
     lines: tuple[str, ...] = ()
+    may_be_loop: bool = False
 
     @property
     def tally(self) -> RestartTally:
@@ -107,10 +111,16 @@ def keeps_restarting(restarts: Sequence[Restart], now: int) -> bool:
     )
 
 
-def next_restart_time(restarts: Sequence[Restart]) -> int | None:
-    """Return when the next restart is due if the last two were the start of a fast loop, or None."""
+def may_keep_restarting(restarts: Sequence[Restart], now: int) -> bool:
+    """Return whether a container has restarted repeatedly, and has not clearly outlasted its last run yet."""
     series = _last_series([each.time for each in restarts], _FAST_GAP_SECONDS)
-    return 2 * series[-1] - series[-2] if series[1:] else None
+    is_repeated = len(series) > 1 and has_just_restarted(restarts, now)
+    return is_repeated and now - series[-1] <= 1.5 * (series[-1] - series[-2])
+
+
+def has_just_restarted(restarts: Sequence[Restart], now: int) -> bool:
+    """Return whether another restart would belong to the same series as the last one."""
+    return bool(restarts) and now - restarts[-1].time <= _FAST_GAP_SECONDS
 
 
 def _is_slow_loop(times: Sequence[int], length: int, now: int) -> bool:
@@ -122,7 +132,9 @@ def _is_slow_loop(times: Sequence[int], length: int, now: int) -> bool:
 def _is_fast_loop(times: Sequence[int], now: int) -> bool:
     """Return whether restarts have followed each other closely for longer than a brief outage."""
     series = _last_series(times, _FAST_GAP_SECONDS)
-    if len(_last_of_each_burst(series, _FAILED_START_SECONDS)) >= _LOOP_LENGTH:
+    bursts = len(_last_of_each_burst(series, _FAILED_START_SECONDS))
+    # Two crashes are enough, but not with failed starts after them, as from two restarts of a database.
+    if bursts >= min(len(series), _LOOP_LENGTH):
         quiet = _QUIET_SECONDS
     else:
         # A program that could not start has recovered as soon as one run outlasts the failed ones.

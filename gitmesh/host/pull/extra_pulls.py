@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from gitmesh.core.model.condition import Condition, Reason, Severity
-from gitmesh.core.model.restarts import ContainerRestarts, next_restart_time
+from gitmesh.core.model.restarts import ContainerRestarts, has_just_restarted
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.enrolment import SERVICE, TIMER, UNITS
 from gitmesh.host.node.outbox import load_outbox, mailbox_ref
@@ -26,9 +26,8 @@ _SLOW_WAITS = (Reason.AWAITS_TAKE_OVER, Reason.AWAITS_ROLLOUT, Reason.TRANSFERRI
 """Waits for an operator, for other nodes' trial period, or for a worker that starts its own pulls."""
 _CRASHES = (Reason.CONTAINER_ENDED, Reason.START_FAILED)
 """Failures that a later pull may roll back."""
-_RESTART_MARGIN_SECONDS = 5
-_MAX_RESTART_DELAY_SECONDS = 80
-"""systemd ends a follow-up that sleeps for 90 seconds."""
+_RESTART_WATCH_SECONDS = 20
+"""How soon a pull looks for the next restart of a container, which may confirm a loop."""
 
 
 def follow_up_delay(
@@ -36,14 +35,13 @@ def follow_up_delay(
 ) -> int | None:
     """Return the seconds until the next pull, or None for the timer.
 
-    It follows after a quarter of the newest wait's age, or just after a restart that would confirm a loop.
+    It follows after a quarter of the newest wait's age, or soon if a restart may be the start of a loop.
     """
     waits = (each for each in conditions if each.severity is Severity.WAITING or each.reason in _CRASHES)
     delays = (max(1, (now - each.since) // 4) for each in waits if each.reason not in _SLOW_WAITS)
     soon = [each for each in delays if each <= _MAX_DELAY_SECONDS]
-    due = (next_restart_time(each.restarts) for each in restarts if not each.is_loop)
-    after_restarts = (each + _RESTART_MARGIN_SECONDS - now for each in due if each)
-    soon += [each for each in after_restarts if 0 < each <= _MAX_RESTART_DELAY_SECONDS]
+    if any(has_just_restarted(each.restarts, now) for each in restarts if not each.is_loop):
+        soon.append(_RESTART_WATCH_SECONDS)
     return min(soon, default=None)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from gitmesh import __version__
 from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import stopped_assignments
+from gitmesh.core.model.restarts import has_just_restarted
 from gitmesh.host.data.journal import load_journals
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node import wireguard
@@ -97,6 +98,8 @@ def is_idle(
         # A repaired drift is only reported for a while and needs no work.
         or any(each.way not in (RunState.DRIFTED, RunState.STOPPED) for each in result.stands)
         or newest.verified.deploy.rollout is not None
+        # A glance schedules no follow-up to look for the next restart.
+        or any(has_just_restarted(each.restarts, node.now) for each in result.restarts or ())
         # A glance does not read the reports that request a stopped server.
         or (newest.declaration.backup is not None and any(newest.declaration.backup.readers()))
         # Nor would it notice that the command for which a stopped server runs has been killed.

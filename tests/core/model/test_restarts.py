@@ -2,7 +2,7 @@
 
 import pytest
 
-from gitmesh.core.model.restarts import Ending, Restart, are_recent, keeps_restarting
+from gitmesh.core.model.restarts import Ending, Restart, are_recent, keeps_restarting, may_keep_restarting
 
 KILLED, NO_MEMORY, ERROR, DONE = Ending(137), Ending(1, out_of_memory=True), Ending(1), Ending(0)
 
@@ -27,6 +27,9 @@ def every(seconds, count, ending):
             [Restart(1, at, ERROR) for at in (5, 11, 130, 136)], 0, False, id="two database restarts"
         ),
         pytest.param(every(45, 3, ERROR), 0, True, id="an error after 40 seconds"),
+        pytest.param(every(100, 1, ERROR), 0, False, id="one error"),
+        pytest.param(every(85, 2, ERROR), 0, True, id="a second error after 80 seconds"),
+        pytest.param(every(150, 2, ERROR), 0, True, id="a second error after 145 seconds"),
         pytest.param(every(45, 3, DONE), 0, True, id="a normal exit after 40 seconds"),
         pytest.param(every(6, 40, ERROR), 5, True, id="never starting"),
         pytest.param(every(6, 40, ERROR), 7, False, id="started at last"),
@@ -40,6 +43,21 @@ def every(seconds, count, ending):
 )
 def test_loops(restarts, quiet, is_loop):
     assert keeps_restarting(restarts, restarts[-1].time + quiet) is is_loop
+
+
+@pytest.mark.parametrize(
+    ("restarts", "quiet", "is_open"),
+    [
+        pytest.param(every(20, 1, ERROR), 0, False, id="one crash"),
+        pytest.param(every(20, 2, ERROR), 0, True, id="two crashes"),
+        pytest.param(every(20, 4, ERROR), 25, True, id="a slightly longer run"),
+        pytest.param(every(20, 4, ERROR), 31, False, id="recovered"),
+        pytest.param(every(6, 5, ERROR), 10, False, id="its database has started"),
+        pytest.param(every(1200, 2, ERROR), 0, False, id="unrelated crashes"),
+    ],
+)
+def test_repeated_restarts_are_open_until_a_longer_run(restarts, quiet, is_open):
+    assert may_keep_restarting(restarts, restarts[-1].time + quiet) is is_open
 
 
 def test_restarts_are_forgotten_after_a_day_or_a_clock_correction():

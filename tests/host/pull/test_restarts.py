@@ -8,7 +8,7 @@ from itertools import count
 import jsonschema_rs
 import pytest
 
-from gitmesh.app.status.mesh_status import fetch_with_reports
+from gitmesh.app.status.mesh_status import collect_status, fetch_with_reports
 from gitmesh.assets import asset
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.health import Health, HealthState
@@ -17,6 +17,7 @@ from gitmesh.host.pull.extra_pulls import follow_up_delay
 from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.host.pull.reporting.metrics import write_metrics
 from gitmesh.host.pull.steps import apply
+from gitmesh.report.overview import Overview
 from tests.cli.mesh_setup import gitmesh
 from tests.host.pull.test_outcomes import MODULE, release
 from tests.host.pull.test_rollback import GreetingRuntime
@@ -95,13 +96,29 @@ def test_one_restart_is_a_note_and_a_loop_is_a_failure_that_ends(world, tmp_path
     assert "SIGKILL" not in str(world.pull("athens", world.pass_time(86_400)).remarks)
 
 
-def test_a_pull_follows_the_restart_that_would_confirm_a_loop():
+def test_crashes_are_not_healthy_and_fail_once_they_outlast_a_reboot(world):
+    def crash(times):
+        for _ in range(times):
+            number = len(RestartingRuntime.restarts) + 1
+            RestartingRuntime.restarts += (Restart(number, world.pass_time(20), Ending(3)),)
+        world.pull("athens")
+        return status(world)[1]
+
+    release(world, "good")
+    assert crash(4) == [("starting", "waiting")]
+    assert Overview.of(collect_status(world.mesh)).states["web@athens"] == "waiting"
+    world.pass_time(31)
+    assert crash(0) == [], "it only waited for its database"
+    assert crash(1) == [("container-ended", "failed")]
+
+
+def test_pulls_look_for_the_restart_that_would_confirm_a_loop():
     def delay(*times, now, is_loop=False):
         restarts = tuple(Restart(1, each, Ending(1)) for each in times)
         return follow_up_delay((), now, [ContainerRestarts("web@athens", "web", restarts, is_loop)])
 
-    assert delay(5, 50, now=60) == 40
-    assert {delay(5, now=6), delay(5, 50, now=100), delay(5, 50, 95, now=99, is_loop=True)} == {None}
+    assert delay(5, now=6) == delay(5, now=150) == delay(5, 50, now=60) == 20
+    assert {delay(5, now=160), delay(5, 50, 95, now=99, is_loop=True)} == {None}
 
 
 def test_a_lasting_loop_is_not_pushed_at_every_pull(world):

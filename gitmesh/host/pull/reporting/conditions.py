@@ -113,7 +113,11 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
         unexplained = (each for each in samples if not _is_phase_of_loop(id_, each, summary))
         found = (_health_condition(id_, each, summary, timed_out=id_ in timed_out) for each in unexplained)
         yield from (PullFinding(each) for each in found if (id_, each.reason) not in covered)
-    yield from map(PullFinding, loop_conditions(summary.restarts))
+    # Until a loop is certain, the condition of an unhealthy container stands for it.
+    restarts = (
+        each for each in summary.restarts if each.is_loop or not summary.unhealthy.get(each.assignment)
+    )
+    yield from map(PullFinding, loop_conditions(restarts))
     yield from jobs
     for id_, condition in summary.releases.items():
         is_wait = condition.reason in (Reason.AWAITS_RELEASE, Reason.AWAITS_BACKEND)

@@ -1,4 +1,4 @@
-"""Describe unrequested restarts: a loop as a failure, and any others as a remark. This module is pure.
+"""Describe unrequested restarts: a loop as a failure, others as a remark and possibly a wait. Pure.
 
 A changed report is pushed, so the text changes ever more rarely as the restarts continue.
 """
@@ -19,13 +19,15 @@ _ROUND_COUNTS = (_MAX_EXACT_COUNT, 20, 50, 100, 1000)
 
 
 def loop_conditions(found: Iterable[ContainerRestarts]) -> Iterator[Condition]:
-    """Yield a failure for each container that keeps restarting. Older releases know its reason too."""
+    """Yield a condition for each container that keeps restarting. Older releases know the reasons too."""
     for each in found:
+        message = f"{_container_prefix(each)}keeps restarting, {_describe(each)}"
         if each.is_loop:
-            message = f"{_container_prefix(each)}keeps restarting, {_describe(each)}"
             yield Condition(
                 each.assignment, Reason.CONTAINER_ENDED, message, Severity.FAILED, lines=each.lines
             )
+        elif each.may_be_loop:
+            yield Condition(each.assignment, Reason.STARTING, message, lines=each.lines)
 
 
 def restart_remarks(found: Iterable[ContainerRestarts]) -> Iterator[str]:
