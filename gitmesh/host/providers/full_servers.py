@@ -1,8 +1,9 @@
-"""Explain why a server refuses connections. No message has a count, which would change every report."""
+"""Explain why a server refuses connections. Messages have limits, but no counts that change every report."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 
 from gitmesh.core.model.connection_limit import CONNECTIONS, default_limit
 from gitmesh.core.model.declaration import ConsumerSpec, ProvisionSpec
@@ -14,7 +15,7 @@ from gitmesh.host.adapters.base import (
     RejectedError,
     parse_login,
 )
-from gitmesh.host.adapters.connection_usage import COUNTED_ADAPTERS
+from gitmesh.host.adapters.connection_usage import COUNTED_ADAPTERS, database_usage
 from gitmesh.host.providers.backends import describe_backend
 
 _NEAR_LARGEST = 0.75
@@ -37,7 +38,7 @@ def describe_full_server(backend: Backend, spec: ProvisionSpec, error: Exception
     )
     first = next((by_requirement[each] for each in largest if each in by_requirement), None)
     fix = f"; {_freeing_steps(first, counts[first.to], server_limit)}" if first else ""
-    return f"{problem}: {names} {'use' if largest[1:] else 'uses'} the most{fix}"
+    return f"{problem}: {names} {'use' if largest[1:] else 'uses'} the most of its {server_limit}{fix}"
 
 
 def _open_connections(backend: Backend, adapter: str) -> tuple[dict[str, int], int]:
@@ -72,10 +73,15 @@ def _freeing_steps(consumer: ConsumerSpec, held: int, server_limit: int) -> str:
     return f"first {_closing_hint(consumer)}; then {action}: {_set_command(consumer, limit)}"
 
 
-def describe_reached_limit(consumer: ConsumerSpec) -> str:
+def describe_reached_limit(backend: Backend, spec: ProvisionSpec, consumer: ConsumerSpec) -> str:
     """Return the provider's complaint about a consumer that holds all the connections that it may."""
+    limit = consumer.connections
+    if spec.adapter and spec.adapter in COUNTED_ADAPTERS:  # a manual limit may be in force
+        with suppress(BackendDownError, BackendTimeoutError, RejectedError):
+            (usage,) = database_usage("", spec.adapter, backend, [consumer]).consumers
+            limit = usage.limit or limit
     return (
-        f"refuses further connections because the service has reached its own limit; "
+        f"refuses further connections because the service uses all {limit} that its limit allows; "
         f"first {_closing_hint(consumer)}; "
         f"then, only if it needs more in normal use, raise the limit: {_set_command(consumer, 'NUMBER')}"
     )

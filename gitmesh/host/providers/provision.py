@@ -506,7 +506,8 @@ class _ProvisionedConsumer(Struct, frozen=True):
     def _record_reached_limit(self, full: SessionLimitError) -> None:
         """Record a failure if the mesh sets the limit. A manual limit may be meant to be reached."""
         if self.consumer.connections:
-            self._record_failure(describe_reached_limit(self.consumer))
+            provision = self.provision
+            self._record_failure(describe_reached_limit(provision.backend, provision.spec, self.consumer))
         else:
             self.provision.provided.remarks.append(f"{self.provision.id}: {self.consumer.to}: {full}")
 

@@ -170,7 +170,8 @@ def test_service_at_its_limit_is_named_and_can_be_dumped(server: SharedServer) -
     with server.leak(SessionLimitError) as sessions:
         assert len(sessions) == 3
         done = server.pull(3)
-        assert [subject for subject, _ in done.failed] == [SHOP]
+        ((subject, message),) = done.failed
+        assert subject == SHOP and "3" in message.split()
         assert done.confirms[SHOP].applied and not done.waiting
         assert "CREATE DATABASE" in server.dump(secret(3).value)
         if idle:  # a node with many consumers tests only those whose fingerprint changes
@@ -179,6 +180,14 @@ def test_service_at_its_limit_is_named_and_can_be_dumped(server: SharedServer) -
         assert server.release_obstacle()
         assert not server.pull(6).failed
         assert not server.release_obstacle()
+
+
+def test_reached_limit_is_the_one_in_force(server: SharedServer) -> None:
+    server.pull(5)
+    how = "CONNECTION LIMIT" if server.is_postgres else "WITH MAX_USER_CONNECTIONS"
+    server.administer(f"ALTER USER {server.login.user} {how} 2")
+    with server.leak(SessionLimitError):
+        assert "2" in dict(server.pull(5).failed)[SHOP].split()
 
 
 def test_full_server_names_its_largest_user_and_accepts_a_limit(server: SharedServer) -> None:
