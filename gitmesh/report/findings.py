@@ -9,12 +9,17 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import BACKUP_REASONS, IN_PROGRESS_REASONS, Condition, Reason, Severity
+from gitmesh.core.model.error_excerpt import error_line
 from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.service_outcomes import ConfigResult
 from gitmesh.report.backups import backups_of
 from gitmesh.report.causes import Cause, subject_node
+from gitmesh.report.hint import Hint
 from gitmesh.report.incidents import DOWN, THREE_RUNS_SECONDS, UNWATCHED, AlertFinding
 from gitmesh.report.notices import is_expected
+from gitmesh.report.outcomes import node_running
 from gitmesh.report.overview import Overview, describe_cause, suggested_commands
+from gitmesh.report.safe import safe
 from gitmesh.report.status import MeshStatus
 from gitmesh.report.watchlist import GIT, WatchedSite, Watchlist, sites_of
 from gitmesh.report.wording import join_with_and
@@ -43,6 +48,8 @@ _RESUME_SECONDS = 30
 _FIRST_RESPONSE_SECONDS = 600
 """A new node or site takes several pulls to respond. Meanwhile, the reports may tell why it does not."""
 _SILENT, _OUTAGE, _REFUSED = "silent", "outage", "refused"
+_CLOSING_COMMAND = re.compile(r"; ([^;:]+): (gitmesh (?:restart|set) [\w@.= -]+)$")
+"""The purpose and the command at the end of a node's message. Commands that may lose data stay in context."""
 
 
 class SiteFailure(Struct, frozen=True):
@@ -122,10 +129,16 @@ def site_findings(
             subject=sites_of(service),
             kind=_OUTAGE,
             text="; ".join(f"{each.url} of {service} fails: {why.why}" for each, why in failed.items()),
-            commands=(f"gitmesh logs {service if failure.has_response else site.edge}",),
+            commands=_site_commands(site, failure),
             patience=patience.get(sites_of(service), THREE_RUNS_SECONDS),
             sites=tuple(each.url for each in failed),
         )
+
+
+def _site_commands(site: WatchedSite, failure: SiteFailure) -> tuple[str, ...]:
+    logs = f"gitmesh logs {site.service if failure.has_response else site.edge}"
+    requests = f"gitmesh logs {site.service} --requests --errors"
+    return (logs, requests) if site.has_request_log else (logs,)
 
 
 def unwatched_node_finding(node: str, own_node: str, ports: Iterable[int]) -> AlertFinding:
@@ -182,17 +195,22 @@ def reported_findings(overview: Overview, watched: Watchlist, own_node: str) -> 
 
 
 def unassessed(earlier: Iterable[AlertFinding], status: MeshStatus | None) -> Iterator[AlertFinding]:
-    """Yield the `earlier` findings that no current report confirms or refutes, so that they stay open."""
+    """Yield the `earlier` findings that no current report confirms or refutes, so that they stay open.
+
+    That includes a rejected release while its service starts, because the node may be trying it again.
+    """
     silent = {id_ for node in (status.nodes if status else ()) if node.silent for id_ in node.assignments}
+    starting = deploying(status) if status else set()
     for each in earlier:
-        if each.is_reported and (status is None or each.subject in silent):
+        may_be_retried = each.kind.startswith(Reason.ROLLED_BACK) and each.subject in starting
+        if each.is_reported and (status is None or each.subject in silent or may_be_retried):
             yield replace(each, patience=None)
 
 
 def _reported_finding(cause: Cause, status: MeshStatus, watched: Watchlist) -> AlertFinding:
     condition = cause.condition
     subject = condition.on if condition.reason is Reason.TUNNEL_SILENT else condition.subject
-    kind = _kind_of(condition)
+    kind = _kind_of(condition, status)
     observed = cause.concerns - {condition.subject}
     explains = {*observed, *map(sites_of, observed)}
     if kind == _SILENT:
@@ -205,11 +223,13 @@ def _reported_finding(cause: Cause, status: MeshStatus, watched: Watchlist) -> A
         may_explain = frozenset()
     # A wait has no commands, but it may lead the alert about a site that fails because of it.
     hints = suggested_commands(replace(condition, severity=Severity.FAILED), status)
+    problem, fixes = _split_off_commands(condition.message)
+    commands = (*fixes, *(suggested_commands(condition, status) or hints))
     return AlertFinding(
         subject=subject,
         kind=kind,
-        text=describe_cause(cause),
-        commands=tuple(map(str, suggested_commands(condition, status) or hints)) or ("gitmesh status",),
+        text=_describe_with_output(replace(cause, condition=replace(condition, message=problem))),
+        commands=tuple(map(str, commands)) or ("gitmesh status",),
         patience=_patience(condition),
         explains=frozenset(explains),
         may_explain=may_explain,
@@ -218,17 +238,32 @@ def _reported_finding(cause: Cause, status: MeshStatus, watched: Watchlist) -> A
     )
 
 
+def _split_off_commands(message: str) -> tuple[str, list[Hint]]:
+    """Return a node's message without the commands that end it, and those commands."""
+    fixes: list[Hint] = []
+    while found := _CLOSING_COMMAND.search(message):
+        message = message[: found.start()]
+        fixes.insert(0, Hint(found[2], remark=found[1]))
+    return message, fixes
+
+
+def _describe_with_output(cause: Cause) -> str:
+    """Describe a cause, and quote the program's error. Its node has masked the secrets."""
+    text, line = describe_cause(cause), error_line(cause.condition.lines)
+    return text if line in text else f"{text}\noutput: {safe(line)}"
+
+
 def _names(condition: Condition, site: WatchedSite) -> bool:
     """Return whether the edge's condition about a certificate names the site's host."""
     return site.url.split("/")[2] in re.findall(r"[\w.-]+", condition.message)
 
 
-def _kind_of(condition: Condition) -> str:
+def _kind_of(condition: Condition, status: MeshStatus) -> str:
     """Return a word that stays the same while one problem passes through several reasons."""
     if condition.reason in _SILENCE:
         return _SILENT
     if condition.reason is Reason.ROLLED_BACK:  # each rejected release is a problem of its own
-        return f"{condition.reason} at {condition.since}"
+        return f"{condition.reason} {_rejected_release(condition, status)}"
     if condition.reason in _UPDATE_FAILED:
         return str(condition.reason)
     if condition.reason is Reason.PROVIDER_REFUSED:
@@ -237,6 +272,14 @@ def _kind_of(condition: Condition) -> str:
         return "backup"
     is_service = "@" in condition.subject and condition.reason is not Reason.ROTATING
     return _OUTAGE if is_service and condition.reason not in _HARMLESS_TO_SITES else str(condition.reason)
+
+
+def _rejected_release(rollback: Condition, status: MeshStatus) -> str:
+    """Identify a release across its attempts. Formats without outcomes only tell the attempts apart."""
+    node = node_running(status, rollback.subject)
+    outcomes = node.outcomes.get(rollback.subject, ()) if node else ()
+    failed = [each.first for each in outcomes if each.result is ConfigResult.FAILED]
+    return f"in approval {failed[-1]}" if failed else f"at {rollback.since}"
 
 
 def _patience(condition: Condition) -> int | None:

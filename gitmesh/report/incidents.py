@@ -92,10 +92,16 @@ def track(before: Sightings, found: Sequence[AlertFinding], previous_run: int, n
 
 
 def open_incidents(sightings: Sightings, now: int) -> OpenProblems:
-    """Return the incidents that need an alert. One whose findings are all too young keeps its state."""
+    """Return the incidents that need an alert.
+
+    One whose findings are all too young keeps its state. So does one that has only symptoms left, because
+    they do not show that the cause is back.
+    """
     members = [each for each in sightings.values() if each.incident and each.last == now]
     due = dict.fromkeys(each.incident for each in members if _is_due(each, now))
-    causes = {key: _describe(sightings[key].finding, sightings, now) for key in due}
+    causes = {
+        key: _describe(sightings[key].finding, sightings, now) for key in due if sightings[key].last == now
+    }
     return OpenProblems(causes, tuple(each.incident for each in members))
 
 

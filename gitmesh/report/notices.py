@@ -24,15 +24,15 @@ from gitmesh.report.wording import in_utc
 _EXPIRES = "expires: "
 TEST_KEY, UNWATCHED_KEY = "test: ", "unwatched: "
 NOTICE_TIMING = NoticeTiming(again=86400, over=600, once=(_EXPIRES, TEST_KEY, UNWATCHED_KEY))
-"""A problem counts as resolved only after ten minutes, so a flapping problem sends one message."""
+"""A problem counts as resolved only after ten minutes, so a flapping problem sends few messages."""
 _MAX_MESSAGE_BYTES = 1800
 """Discord rejects more than 2,000 characters, and ntfy more than 4,096 bytes."""
 _DISCORD_SUPPRESS_EMBEDS = 4
 _MAX_SUBJECT = 100
 _HEAD_BYTES, _TAIL_BYTES = 300, 500
 """What a long notice keeps. It starts with the problem, and ends with the advice."""
-_END_OF_HEADLINE = re.compile(r"\n|[:;] |, (?=\d|so )")
-"""Where a notice turns from the problem to its details, effects and advice."""
+_END_OF_HEADLINE = re.compile(r"(?: \([^()]*\))?(?:\n|[:;] |, (?=\d|so )|$)")
+"""Where a notice turns from the problem to its details, such as a version, which a resolution outdates."""
 _GROUP_MENTION = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
 
 
@@ -130,6 +130,7 @@ def mail_text(mesh: str, news: DueNotices) -> tuple[str, str]:
 def _notice_texts(news: DueNotices) -> list[str]:
     notices = [
         *(each.text for each in news.new.values()),
+        *(f"back again: {each.text}" for each in news.back.values()),
         *(f"ongoing since {in_utc(each.since)}: {each.text}" for each in news.again.values()),
         *(f"resolved: {_END_OF_HEADLINE.split(each.text)[0]}" for each in news.over.values()),
     ]
@@ -140,7 +141,7 @@ def notices_json(news: DueNotices) -> dict[str, Json]:
     """Return every notice as structured data, for programs that receive the webhook."""
     return {
         "new": _histories_json(news.new),
-        "again": _histories_json(news.again),
+        "again": _histories_json({**news.back, **news.again}),
         "over": _histories_json(news.over),
     }
 

@@ -10,6 +10,7 @@ from gitmesh.core.model.behind_proxy import proxy_ranges
 from gitmesh.core.model.condition import MAIN, Severity
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.request_log import can_log_requests
 from gitmesh.core.model.schedule import seconds
 from gitmesh.report.status import STOPPED, MeshStatus
 
@@ -24,6 +25,7 @@ class WatchedSite(Struct, frozen=True):
     service: str
     edge: str
     address: str
+    has_request_log: bool = False
 
 
 class Watchlist(Struct, frozen=True):
@@ -61,7 +63,7 @@ def build_watchlist(status: MeshStatus, mesh: Mesh, own_node: str) -> Watchlist:
     idle = graph.failing_with({*(status.services.keys() - running), *paused, *status.previews})
     edges = {use.consumer: use.provider for use in status.uses if use.route}
     sites = [
-        WatchedSite(url, service, edge, _https_address(mesh, edge))
+        WatchedSite(url, service, edge, _https_address(mesh, edge), _logs_requests(mesh, edge))
         for service, edge in edges.items()
         if sites_of(service) not in idle
         for url in status.services[service].urls
@@ -85,6 +87,12 @@ def _dependents(status: MeshStatus, mesh: Mesh) -> dict[str, list[str]]:
     for subject, dependent in pairs:
         dependents.setdefault(subject, []).append(dependent)
     return dependents
+
+
+def _logs_requests(mesh: Mesh, edge: str) -> bool:
+    module = mesh.modules.get(mesh.assignments[edge].module) if edge in mesh.assignments else None
+    route = module.provides.get("route") if module else None
+    return bool(mesh.request_log and module and route and can_log_requests(module, route.provisioner))
 
 
 def _https_address(mesh: Mesh, edge: str) -> str:

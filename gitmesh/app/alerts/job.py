@@ -169,10 +169,11 @@ def _problems(memory: _Memory, node: str) -> OpenProblems:
 def _send(settings: JobSettings, problems: OpenProblems, history: Path, now: int) -> list[str]:
     """Deliver the notices and return the errors. The heartbeat stops while an alert cannot be delivered."""
     tested = notified_of(TEST_KEY, history)
-    errors = list(notify(settings.mesh, settings.destinations, problems, history, now))
-    if 0 < len(errors) < len(settings.destinations):  # tell the destination that still works
-        problems = replace(problems, causes={**problems.causes, _UNDELIVERED_KEY: "\n".join(errors)})
-        errors = list(notify(settings.mesh, settings.destinations, problems, history, now))
+    send = partial(notify, settings.mesh, settings.destinations, history_file=history, now=now)
+    errors = list(send(replace(problems, unknown=(*problems.unknown, _UNDELIVERED_KEY))))
+    if len(errors) < len(settings.destinations):  # tell a destination that works whether the other does
+        undelivered = {_UNDELIVERED_KEY: "\n".join(errors)} if errors else {}
+        errors = list(send(replace(problems, causes={**problems.causes, **undelivered})))
     if notified_of(TEST_KEY, history) - tested:
         fsops.write(history.with_name(TESTED), b"", 0o600)
     if settings.heartbeat is None or errors:

@@ -55,6 +55,11 @@ def error_excerpt(output: Iterable[str]) -> tuple[str, ...]:
     return tuple(kept[index][0] for index in sorted(list(ranked)[:MAX_LINES]))
 
 
+def error_line(excerpt: Sequence[str]) -> str:
+    """Return an excerpt's last error message, or else its last line, or ""."""
+    return next(filter(_MESSAGE.match, reversed(excerpt)), excerpt[-1] if excerpt else "")
+
+
 def has_stack_trace(lines: Iterable[str]) -> bool:
     return any(_CALL.match(each) or _PYTHON_FRAME.match(each) or _GO_LOCATION.match(each) for each in lines)
 

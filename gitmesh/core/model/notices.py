@@ -1,7 +1,7 @@
 """Decide when to send first notifications, reminders and resolutions for ongoing problems.
 
 A stable key identifies each problem, although its text may change. An intermittent problem counts as one
-until it has been absent for long enough.
+until it has been absent for long enough. Its returns are notified, at growing intervals.
 """
 
 from __future__ import annotations
@@ -10,6 +10,9 @@ from collections.abc import Mapping
 
 from msgspec import Struct, field
 from msgspec.structs import replace
+
+_RETURN_PAUSES = (0, 900, 3600, 4 * 3600, 86_400)
+"""The least time since the previous notification, for a problem's first, second and later returns."""
 
 
 class NoticeHistory(Struct, frozen=True):
@@ -22,12 +25,16 @@ class NoticeHistory(Struct, frozen=True):
     since: int
     told: int = 0
     gone: int = 0
+    is_back: bool = False
+    """Whether it has cleared and returned since the last notification."""
+    returns: int = 0
+    """The number of returns that were notified."""
 
 
 class NoticeTiming(Struct, frozen=True):
     """Seconds before the `first` notification, a reminder (`again`) and the resolution (`over`).
 
-    Keys that start with an entry of `once` get no reminders.
+    Keys that start with an entry of `once` get no reminders, and no notice of a return.
     """
 
     again: int
@@ -43,9 +50,11 @@ class DueNotices(Struct, frozen=True):
     again: Mapping[str, NoticeHistory] = field(default_factory=dict)
     over: Mapping[str, NoticeHistory] = field(default_factory=dict)
     kept: Mapping[str, NoticeHistory] = field(default_factory=dict)
+    back: Mapping[str, NoticeHistory] = field(default_factory=dict)
+    """The problems that have returned before their resolution was due."""
 
     def __bool__(self) -> bool:
-        return bool(self.new or self.again or self.over)
+        return bool(self.new or self.back or self.again or self.over)
 
 
 def due_notices(
@@ -53,18 +62,22 @@ def due_notices(
 ) -> DueNotices:
     """Return the notifications due at `now` for the `ongoing` problems (key to text) and their history."""
     new: dict[str, NoticeHistory] = {}
+    back: dict[str, NoticeHistory] = {}
     again: dict[str, NoticeHistory] = {}
     over: dict[str, NoticeHistory] = {}
     kept: dict[str, NoticeHistory] = {}
     for key, text in ongoing.items():
-        cause = replace(before.get(key, NoticeHistory(text, now)), gone=0)
+        cause = before.get(key, NoticeHistory(text, now))
+        is_repeated = bool(cause.told) and not key.startswith(timing.once)
+        cause = replace(cause, gone=0, is_back=is_repeated and (cause.is_back or bool(cause.gone)))
+        notified = replace(cause, text=text, told=now, is_back=False)
         if not cause.told and now >= cause.since + timing.first:
-            new[key] = cause = replace(cause, text=text, told=now)
+            new[key] = cause = notified
+        elif cause.is_back and now >= cause.told + _RETURN_PAUSES[: cause.returns + 1][-1]:
+            back[key] = cause = replace(notified, returns=cause.returns + 1)
         # If the clock was set back, the last notification may lie in the future.
-        elif cause.told and not (
-            key.startswith(timing.once) or cause.told <= now < cause.told + timing.again
-        ):
-            again[key] = cause = replace(cause, text=text, told=now)
+        elif is_repeated and not cause.told <= now < cause.told + timing.again:
+            again[key] = cause = notified
         kept[key] = cause
     for key, cause in before.items():
         gone = cause.gone or now
@@ -74,4 +87,4 @@ def due_notices(
             kept[key] = replace(cause, gone=gone)
         elif cause.told:
             over[key] = cause
-    return DueNotices(new, again, over, kept)
+    return DueNotices(new, again, over, kept, back)

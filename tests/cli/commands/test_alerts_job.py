@@ -15,6 +15,9 @@ from gitmesh.app.alerts import job, probes
 from gitmesh.app.errors import CommandError
 from gitmesh.core.model.backup import BackupReport, BackupStatus
 from gitmesh.core.model.condition import Condition, Reason, Severity
+from gitmesh.core.model.declaration import ConsumerSpec, ProvisionSpec
+from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
+from gitmesh.host.providers.full_servers import describe_reached_limit
 from gitmesh.report.notices import NOTICE_TIMING
 from gitmesh.report.watchlist import WatchedSite, Watchlist
 from tests.cli.commands.alert_setup import Network, job_environment, simulated_network
@@ -59,16 +62,25 @@ class Watch:
     def messages(self):
         heard, self.hook.heard = self.hook.heard, []
         self.texts = [each["message"] for each in heard]
-        return [([e["cause"] for e in each["new"]], [e["cause"] for e in each["over"]]) for each in heard]
+        keys = [
+            {kind: [e["cause"] for e in each[kind]] for kind in ("new", "again", "over")} for each in heard
+        ]
+        return [(each["new"] + [("again", key) for key in each["again"]], each["over"]) for each in keys]
+
+    def commands(self):
+        """Return the commands that the last message suggests."""
+        lines = (each.partition("| try: ")[2] for each in self.texts[-1].splitlines())
+        return [each.partition("  #")[0] for each in lines if each]
 
     def resolution(self):
         self.run()
         self.run(NOTICE_TIMING.over)
         return self.messages()
 
-    def report(self, node, *conditions):
+    def report(self, node, *conditions, **more):
         mail = ReportMailbox(self.world)
-        mail.send(node, replace(mail.report(node), conditions=conditions, waiting=(), issued=self.world.now))
+        report = replace(mail.report(node), conditions=conditions, waiting=(), issued=self.world.now, **more)
+        mail.send(node, report)
 
     def deploy(self):
         self.world.commit_push()
@@ -113,7 +125,7 @@ def test_failing_site_is_one_alert_at_the_third_run(started):
     started.network.site_code = 502
     assert started.minutes(2) == []
     assert started.minutes(1) == [([SITE_FAILS], [])]
-    assert SITE in started.texts[0] and "gitmesh logs gitea@athens" in started.texts[0]
+    assert SITE in started.texts[0] and started.commands() == ["gitmesh logs gitea@athens"]
     assert started.network.agents == {"gitmesh-alerts"} and started.world.refs() == refs
 
     started.report(
@@ -182,9 +194,65 @@ def test_each_failure_after_a_crash_loop_has_its_own_alert(started):
     assert started.minutes(3) == [([SITE_FAILS], [])], "the old version no longer serves"
 
 
+def test_failing_site_suggests_the_request_log(watch):
+    watch.world.edit("mesh.yaml", ["request-log"], True)
+    watch.deploy()
+    watch.minutes(1)
+    watch.network.site_code = 500
+    assert watch.minutes(3) == [([SITE_FAILS], [])]
+    assert "gitmesh logs gitea@athens --requests --errors" in watch.commands()
+
+
+def test_leak_has_its_fix_as_commands_and_its_return_is_reported(started):
+    consumer = ConsumerSpec("gitea@athens.database", "gitea_athens", "athens", "", connections=123)
+    message = describe_reached_limit(None, ProvisionSpec("other"), consumer)
+    leak = Condition("gitea@athens", Reason.PROVIDER_REFUSED, message, Severity.FAILED)
+    key = "incident: gitea@athens (refused)"
+    for expected in (key, ("again", key)):
+        started.report("sparta", leak)
+        assert started.minutes(2) == [([expected], [])]
+        headline = started.texts[0].splitlines()[1]
+        assert "123" in headline and "gitmesh" not in headline
+        assert started.commands() == [
+            "gitmesh restart gitea@athens --stop-first",
+            "gitmesh set gitea@athens database.connections=NUMBER --sync",
+            "gitmesh logs gitea@athens",
+        ]
+        started.report("sparta")
+        assert started.minutes(1) == []
+    assert started.resolution() == [([], [key])]
+
+
+def test_rejected_release_is_one_alert_however_often_it_is_tried(started):
+    def reject(approval):
+        now, lines = started.world.now, ("KeyError: 'STRIPE_KEY'", "shutting down")
+        message = "failed (still on version v17): exited"
+        rollback = Condition("gitea@athens", Reason.ROLLED_BACK, message, Severity.FAILED, now, lines=lines)
+        outcome = ConfigOutcome(approval, approval, ConfigResult.FAILED, now, Reason.ROLLED_BACK)
+        started.report("athens", rollback, outcomes={"gitea@athens": (outcome,)})
+        return started.minutes(1)
+
+    (((first,), _),) = reject(1)
+    assert "STRIPE_KEY" in started.texts[0]
+    started.report("athens", Condition("gitea@athens", Reason.STARTING, "is starting"))
+    assert started.minutes(1) == reject(1) == []
+    (((second,), _),) = reject(2)
+    started.report("athens")
+    assert started.resolution() == [([], [first, second])] and "v17" not in started.texts[0]
+
+
+def test_late_symptom_does_not_bring_its_cause_back(started):
+    started.network.dead.add(SPARTA)
+    assert started.minutes(3) == [([SPARTA_DOWN], [])]
+    started.network.dead.clear()
+    started.minutes(1)
+    started.report("sparta", failure(Reason.CONTAINER_ENDED, "postgres@sparta"))
+    assert started.minutes(1) == []
+
+
 def test_deployments_neither_prolong_an_incident_nor_hide_the_next(started):
     crash = "incident: gitea@athens (outage)"
-    for expected in ([([crash], [])], []):
+    for expected in ([([crash], [])], [([("again", crash)], [])]):
         started.report("athens", failure(Reason.CONTAINER_ENDED))
         assert started.minutes(1) == expected
         started.report("athens", Condition("gitea@athens", Reason.UPDATING, "is updating"))

@@ -24,7 +24,7 @@ def walk(looks: Mapping[int, Mapping[str, str]], pace: NoticeTiming = PACE) -> d
 
 def notice_kinds(looks: Mapping[int, Mapping[str, str]], pace: NoticeTiming = PACE) -> dict[int, str]:
     """Return the kinds of notice that are due, by time."""
-    kinds = ("new", "again", "over")
+    kinds = ("new", "back", "again", "over")
     return {
         now: " ".join(kind for kind in kinds if getattr(each, kind))
         for now, each in walk(looks, pace).items()
@@ -48,9 +48,17 @@ def test_brief_failure_sends_no_notice() -> None:
     assert notice_kinds({1: FAILED, 30: {}, 5000: {}}) == {}
 
 
-def test_flapping_failure_counts_once() -> None:
-    looks = {60 * minute: FAILED if minute % 2 else {} for minute in range(1, 100)}
-    assert notice_kinds(looks) == {180: "new", 3780: "again"}
+def test_flapping_failure_is_notified_ever_more_rarely() -> None:
+    looks = {60 * minute: FAILED if minute % 2 else {} for minute in range(1, 24 * 60)}
+    found = notice_kinds(looks, NoticeTiming(again=86_400, over=600))
+    assert {now // 60: kind for now, kind in found.items()} == {1: "new"} | dict.fromkeys(
+        (3, 19, 79, 319), "back"
+    )
+
+
+def test_return_during_the_pause_is_notified_after_it() -> None:
+    looks = {60 * minute: {} if minute in (2, 4) else FAILED for minute in range(1, 50)}
+    assert notice_kinds(looks, NoticeTiming(again=3600, over=600)) == {60: "new", 180: "back", 1080: "back"}
 
 
 def test_changed_message_waits_for_next_reminder() -> None:
