@@ -67,6 +67,7 @@ def converge(
     paused: Mapping[str, str] | None = None,
     clock: Callable[[], int] | None = None,
     reaches_providers: Callable[[AssignmentSpec], bool] = lambda _: True,
+    provider_problem: Callable[[FilledAssignment], str] = lambda _: "",
     releases: ReleaseJobs | None = None,
 ) -> ApplySummary:
     """Apply `newest` from the named `bundle`, check health, and immediately roll back failures.
@@ -74,6 +75,7 @@ def converge(
     Assignments `on_hold` keep their previous version, and `paused` ones (id to reason) are left unchanged.
     `now` is the start of the pull; health checks use `clock`, because fetching images can take an hour.
     A change is not judged while a provider is unhealthy here, or `reaches_providers` returns False.
+    `provider_problem` returns why a provider refuses a version that has failed, or "".
     Without `releases`, no version waits for its release jobs. Raises the same errors as `apply`.
     """
     run = _Convergence(
@@ -98,6 +100,7 @@ def converge(
         results = run.update(chosen, undecided)
         checkup = run.check(chosen)
         undecided = run.record(chosen, results, checkup)
+        run.explain_rollbacks(checkup, undecided & checkup.revertible, provider_problem)
         run.follow_up_healthy(chosen, checkup)
         if releases and not undecided:
             undecided = releases.advance(run.outcomes, checkup.down)
@@ -251,6 +254,22 @@ class _Convergence:
             samples = sorted(checkup.unhealthy(id_), key=lambda each: not each.health.is_down)
             self._rejected_lines[id_] = next((each.health.lines for each in samples if each.health.lines), ())
         return failed.union(rejected)
+
+    def explain_rollbacks(
+        self, checkup: _Checkup, failed: Collection[str], provider_problem: Callable[[FilledAssignment], str]
+    ) -> None:
+        """Keep the evidence that a rollback destroys: running containers' output, and providers' refusals."""
+        for id_ in failed:
+            version, history = checkup.serving[id_], self._histories[id_]
+            if self._rejected_lines.get(id_) == ():
+                with suppress(ContainerError):
+                    container = checkup.unhealthy(id_)[0].container
+                    self._rejected_lines[id_] = self._runtime.running_lines(version, container)
+            digest = history.stands.digest
+            if (failure := history.bad.get(digest)) and (problem := provider_problem(version)):
+                explained = replace(failure, why=f"{failure.why}, and {problem}")
+                self._histories[id_] = replace(history, bad={**history.bad, digest: explained})
+                self._state.save_run_histories(self._histories)
 
     def follow_up_healthy(self, chosen: ChosenVersions, checkup: _Checkup) -> None:
         """Mark the directories of healthy assignments as initialised, and start the jobs that they missed."""

@@ -179,6 +179,9 @@ class Runtime(Protocol):
     def exit_lines(self, filled: FilledAssignment, container: str) -> tuple[str, ...]:
         """Return the last output of the container's last finished run. It may contain secrets."""
 
+    def running_lines(self, filled: FilledAssignment, container: str) -> tuple[str, ...]:
+        """Return the latest output of the container's current run. It may contain secrets."""
+
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
         """Return the failure message of each job whose last run failed, by job name."""
 

@@ -179,6 +179,10 @@ class FilesRuntime:
         """Return no output: no container runs."""
         return ()
 
+    def running_lines(self, filled: FilledAssignment, container: str) -> tuple[str, ...]:
+        """Return no output: no container runs."""
+        return ()
+
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
         """Return no failures: no job runs."""
         return {}

@@ -367,7 +367,7 @@ class PodmanRuntime:
             return Health(HealthState.HEALTHY)
         if health.works or health.lines:
             return health
-        return replace(health, lines=current_lines(self._owner.service(filled.id, slot)))
+        return replace(health, lines=self.running_lines(filled, slot))
 
     def switch(self, assignment: str, slot: str) -> None:
         """Point the container's ports and virtual address at `slot`."""
@@ -582,6 +582,10 @@ class PodmanRuntime:
     def exit_lines(self, filled: FilledAssignment, container: str) -> tuple[str, ...]:
         """Return the last output of the container's last finished run from the journal."""
         return last_run(self._owner.service(filled.id, container)).lines
+
+    def running_lines(self, filled: FilledAssignment, container: str) -> tuple[str, ...]:
+        """Return the latest output of the container's current run from the journal."""
+        return current_lines(self._owner.service(filled.id, container))
 
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
         """Return the failure message of each job by name. A failed init job also fails the start."""

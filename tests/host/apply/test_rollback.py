@@ -53,6 +53,9 @@ class HealthRuntime(FakeRuntime):
     def restart_times(self, filled: FilledAssignment, container: str) -> tuple[int, ...]:
         return self.restarts
 
+    def running_lines(self, filled: FilledAssignment, container: str) -> tuple[str, ...]:
+        return tuple(map(str, filled.containers[container].command))
+
 
 class RollbackNode(Node):
     """A node that keeps each bundle's declaration, so that it can roll back."""
@@ -61,6 +64,7 @@ class RollbackNode(Node):
         super().__init__(path)
         self.runtime: HealthRuntime = HealthRuntime(self.root)
         self.declared: dict[str, Declaration] = {}
+        self.refusal = ""
 
     def settle(
         self,
@@ -89,6 +93,7 @@ class RollbackNode(Node):
             on_hold=held,
             clock=clock,
             reaches_providers=lambda _: reachable,
+            provider_problem=lambda _: self.refusal,
         )
 
     def bundle(self) -> str:
@@ -404,6 +409,17 @@ def deploy_crashing(node: RollbackNode, declaration: Declaration) -> None:
     node.runtime.symptom = EXITED
     node.settle(2, declaration, 100)
     node.runtime.restarts = (105, 110, 115)
+
+
+def test_rollback_of_a_running_container_keeps_its_output_and_its_providers_refusal(node):
+    node.settle(1, FIRST, 0)
+    mark_unhealthy(node, SECOND)
+    node.settle(2, SECOND, 100)
+    node.refusal = "too many connections"
+    (found,) = apply_conditions(SECOND, node.settle(2, SECOND, 160))
+    assert (found.condition.reason, found.condition.lines) == (Reason.ROLLED_BACK, ("serve", "--new"))
+    node.refusal = ""  # the rollback has closed them
+    assert "too many connections" in node.settle(2, SECOND, 220).failing[0].why
 
 
 def test_crash_loop_is_rolled_back_before_its_timeout(node: RollbackNode) -> None:

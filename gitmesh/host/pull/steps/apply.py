@@ -67,10 +67,10 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
     _guard_ports(node, runtime, with_running_edge(node, bundle.declaration, may_restart=True))
     _relay_ports(node, runtime, bundle.declaration)  # early, because visitors or a new edge need the ports
     releases = None
+    problem = partial(provider_problem, bundle.declaration, bundle.values)
     if runtime.starts_containers:
         remarks += _address_remarks(node, bundle.declaration)
         runner = SystemdReleaseRunner(node.root, bundle.declaration)
-        problem = partial(provider_problem, bundle.declaration, bundle.values)
         releases = ReleaseJobs(node.root, runtime, runner, problem, node.now)
     summary = converge(
         node.root,
@@ -83,6 +83,7 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
         paused=paused,
         clock=clock,
         releases=releases,
+        provider_problem=lambda version: problem(version) if runtime.starts_containers else "",
         reaches_providers=lambda spec: (
             not runtime.starts_containers or reaches_providers(bundle.declaration, spec)
         ),
