@@ -15,6 +15,7 @@ from gitmesh.core.resolve.resolver import resolve
 from gitmesh.report.web.pages import SiteRenderer
 from tests.cli.commands.test_rollback import deploy
 from tests.cli.mesh_setup import gitmesh
+from tests.cli.test_json_schemas import validated_json
 from tests.report.web.conftest import snapshot_of
 
 pytestmark = pytest.mark.integration
@@ -113,13 +114,18 @@ def test_a_key_without_its_requirement_suggests_the_whole_key():
 
 
 def test_show_and_the_overview_list_the_deployed_limit(world, monkeypatch):
+    def show_on_node(name, *options):
+        forwarded = []
+        monkeypatch.setattr(
+            "gitmesh.cli.forwarding.run_remote", lambda _, words: forwarded.extend(words) or 0
+        )
+        gitmesh("show", name, "--on=athens", "--repo", world.mesh, *options)
+        return gitmesh("show", f"--root={world.root('athens')}", *forwarded[1:])
+
     monkeypatch.setattr("time.time", lambda: world.now)
-    monkeypatch.setattr("gitmesh.cli.forwarding.run_remote", lambda _route, _arguments: 0)
-    deploy(world, f"set miniflux {KEY}=37")
-    assert SiteRenderer(snapshot_of(world)).settings_of("miniflux@athens")[KEY] == "37"
-    run(f"set miniflux {KEY}=38")
-    shown = {
-        name: gitmesh("show", name, "--on=athens", "--repo", world.mesh).stdout.split()[-1:]
-        for name in ("miniflux", "gitea")
-    }
-    assert shown == {"miniflux": ["37"], "gitea": []}
+    deploy(world, f"set gitea {KEY}=37")
+    assert SiteRenderer(snapshot_of(world)).settings_of("gitea@athens")[KEY] == "37"
+    run(f"set gitea {KEY}=38")
+    assert show_on_node("gitea").stdout.split()[-1] == "37"
+    shown = validated_json("shown", show_on_node("gitea", "--format=json"))
+    assert shown["connections"] == {"gitea@athens.database": 37}
