@@ -24,6 +24,7 @@ from gitmesh.host.backup.state import RUN
 from gitmesh.host.node.home import BACKUPS
 from gitmesh.host.pull.reporting.node_warnings import STATE_FILE
 from gitmesh.report.notices import TEST_KEY
+from tests.apps.grades import grading
 from tests.apps.wait import wait_until
 from tests.lab.alert_receivers import AlertReceivers
 from tests.lab.backup_site import CREDENTIAL, STORAGE, serve_storage
@@ -107,7 +108,8 @@ def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
 @pytest.fixture(scope="module")
 def alerts(booted: Lab) -> AlertReceivers:
     receivers = AlertReceivers(booted)
-    receivers.start()
+    with grading("alerts", "runs"):
+        receivers.start()
     return receivers
 
 

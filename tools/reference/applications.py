@@ -49,7 +49,8 @@ def _grade_row(entry: Entry) -> list[str]:
         f"{each['version']} ({each['source']})" for each in entry.grades.values() if isinstance(each, dict)
     }
     marks = ("yes" if each in entry.grades else "-" for each in _GRADES)
-    return [heading_link(entry.name), entry.about, *marks, ", ".join(sorted(tested)) or "never run"]
+    untested = "never run" if _details(entry)["Images"] else "has no image"
+    return [heading_link(entry.name), entry.about, *marks, ", ".join(sorted(tested)) or untested]
 
 
 def _details(entry: Entry) -> Mapping[str, Sequence[str]]:
