@@ -18,9 +18,11 @@ from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.host.pull.reporting.metrics import write_metrics
 from gitmesh.host.pull.steps import apply
 from gitmesh.report.overview import Overview
+from gitmesh.report.web.pages import SiteRenderer
 from tests.cli.mesh_setup import gitmesh
 from tests.host.pull.test_outcomes import MODULE, release
 from tests.host.pull.test_rollback import GreetingRuntime
+from tests.report.web.conftest import snapshot_of
 from tests.world import World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G10")]
@@ -85,6 +87,7 @@ def test_one_restart_is_a_note_and_a_loop_is_a_failure_that_ends(world, tmp_path
     assert (code, causes, entry["state"]) == (1, [("container-ended", "failed")], "failed")
     figures = {"count": 3, "last": world.now, "exit-code": 137, "signal": "SIGKILL", "oom-kills": 1}
     assert entry["restarts"] == {"web": figures}
+    assert b"SIGKILL" in SiteRenderer(snapshot_of(world)).render("services/web@athens.html")
 
     for result in (pulled, PullResult("athens")):  # a glance repeats the figures
         write_metrics(tmp_path / "metrics", result, 0, world.now)
