@@ -6,7 +6,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.backup.removed import find_removed
-from gitmesh.app.backup.replacements import assignment_path, current_node, current_service, current_target
+from gitmesh.app.backup.replacements import current_node, current_service, current_target
 from gitmesh.app.edits.allowances import clear_spent_allowances
 from gitmesh.app.edits.save_edits import Changes, edit_errors
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
@@ -18,7 +18,7 @@ from gitmesh.app.workspace.bundled_jobs import gets_host_job_grant
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.identity import identity_of
-from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.ids import assignment_path, module_of, node_of
 from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.resolve.assignment_schema import is_handed
 from gitmesh.core.resolve.final_points import removed_owner

@@ -6,16 +6,12 @@ from msgspec.structs import replace
 
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.identity import make_identity
-from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.ids import assignment_path, module_of, node_of
 from gitmesh.core.model.isolation import Destination, format_target, parse_target
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.resolve.data_copies import assignments_by_identity
 from gitmesh.repo.git.log import content_before_deletion
 from gitmesh.repo.yaml.document import read
-
-
-def assignment_path(id_: str) -> str:
-    return f"assignments/{node_of(id_)}/{module_of(id_)}.yaml"
 
 
 def _last_settings(checkout: Checkout, path: str) -> dict[str, Json]:

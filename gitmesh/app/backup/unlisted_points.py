@@ -6,13 +6,14 @@ from gitmesh.app.backup.reassign import RestoreSubject
 from gitmesh.app.edits.data_notes import lost_node_advice
 from gitmesh.app.errors import CommandError
 from gitmesh.core.model.ids import node_of
+from gitmesh.report.outcomes import node_running
 from gitmesh.report.status import MeshStatus
 
 
 def awaits_listing(subject: RestoreSubject, status: MeshStatus) -> bool:
     """Return whether points may appear once the application's new node reports on the deployment."""
     id_ = subject.assignment
-    node = next((each for each in status.nodes if each.node == node_of(id_)), None)
+    node = node_running(status, id_)
     if node is None or node.silent or node.paused:
         return False
     has_reported = id_ in node.assignments and node.has_accepted(status.seq)

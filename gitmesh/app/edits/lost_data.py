@@ -9,7 +9,7 @@ from msgspec import Struct
 from gitmesh.app.edits.assignment_draft import open_assignment
 from gitmesh.app.edits.move import move_assignment
 from gitmesh.app.edits.restore_request import data_nodes, next_request, put_restore_request, saved_data
-from gitmesh.app.edits.save_edits import Changes
+from gitmesh.app.edits.save_edits import Changes, changes_between
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.backup import Point
 from gitmesh.core.resolve.backups import is_application, is_dumped
@@ -104,4 +104,4 @@ def restore_services(checkout: Checkout, services: Sequence[LostService]) -> Cha
             if each.restored_point:
                 put_restore_request(draft, each.restored_point, each.request, each.parts)
             after = draft.after()
-    return checkout.differing({**dict.fromkeys(checkout.files), **after.files})
+    return changes_between(checkout, after)

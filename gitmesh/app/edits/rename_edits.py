@@ -16,7 +16,7 @@ from gitmesh.app.edits.save_edits import edit_errors
 from gitmesh.app.workspace.arguments import is_pinnable, require_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.identity import identity_of
-from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.ids import assignment_path, module_of, node_of
 from gitmesh.core.model.isolation import Destination, format_target, parse_target
 from gitmesh.core.model.mesh import Assignment, Json, Module
 from gitmesh.core.model.record import AssignmentRecord
@@ -90,7 +90,7 @@ class _RenameEditor:
         On the same machine, its directories and data confirmations stay unchanged.
         """
         mesh, recorded = self.checkout.mesh, self.checkout.record.of(old)
-        path = _assignment_path(new)
+        path = assignment_path(new)
         before = AssignmentDraft.of(self.checkout, *(old if old in mesh.assignments else new).split("@"))
         if before.path != path and before.path in self.checkout.files:
             self.changes[before.path] = None
@@ -150,7 +150,7 @@ class _RenameEditor:
                 self.put(self._path_after_rename(id_, names), ["connects"], list(entries))
 
     def _path_after_rename(self, id_: str, names: Mapping[str, str]) -> str:
-        return _assignment_path(names[id_]) if id_ in names else self.checkout.mesh.assignments[id_].at.file
+        return assignment_path(names[id_]) if id_ in names else self.checkout.mesh.assignments[id_].at.file
 
 
 def _renamed_target(text: str, services: Mapping[str, str], nodes: Mapping[str, str]) -> str:
@@ -180,11 +180,6 @@ def _drop_earlier_move(
         draft.put(["moved"], stay)
     else:
         draft.drop(["moved"])
-
-
-def _assignment_path(id_: str) -> str:
-    module, _, node = id_.partition("@")
-    return f"assignments/{node}/{module}.yaml"
 
 
 def _is_module_rename(old: str, new: str) -> bool:

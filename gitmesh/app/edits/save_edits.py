@@ -225,6 +225,11 @@ def recording_writes() -> Iterator[WriteLog]:
         _write_log.reset(token)
 
 
+def changes_between(before: Checkout, after: Checkout) -> dict[str, bytes | None]:
+    """Return the changes that turn `before` into `after`, including deletions."""
+    return before.differing({**dict.fromkeys(before.files), **after.files})
+
+
 def name_change(title: str) -> None:
     """Set the subject of the commit that publishes the files of the current command."""
     _write_log.get(WriteLog()).title = title

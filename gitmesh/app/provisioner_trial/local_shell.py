@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import signal
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from gitmesh.app.signals import handling_signals
+from gitmesh.app.signals import interrupt_only_once
 from gitmesh.core.definition.reads import literal_value
 from gitmesh.core.model.mesh import Container, Module
 from gitmesh.core.model.reference import references
@@ -26,7 +25,7 @@ def local_shell(module: Module, container: Container) -> Iterator[tuple[Containe
     On exit, even after a signal, the program's remaining processes are killed and the files are deleted.
     """
     with (
-        handling_signals((signal.SIGTERM, signal.SIGHUP), _interrupt),
+        interrupt_only_once(),
         TemporaryDirectory(prefix="gitmesh-") as folder,
         TemporaryDirectory(prefix="gitmesh-", dir=_MEMORY if _MEMORY.is_dir() else None) as memory,
         RootDir(Path("/")) as root,
@@ -41,10 +40,6 @@ def local_shell(module: Module, container: Container) -> Iterator[tuple[Containe
             yield shell, _copy_files(module, container, Path(folder))
         finally:
             subprocess.run(shell.end, check=False)
-
-
-def _interrupt(_number: int, _frame: object) -> None:
-    raise KeyboardInterrupt
 
 
 def _copy_files(module: Module, container: Container, folder: Path) -> dict[str, str]:

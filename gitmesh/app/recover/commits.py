@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gitmesh.app.edits.lost_data import clear_confirmations, restore_services
-from gitmesh.app.edits.save_edits import Changes
+from gitmesh.app.edits.save_edits import Changes, changes_between
 from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.recover.journal import RecoveryPlan
@@ -42,7 +42,7 @@ def key_changes(committed: Checkout, written: Checkout, plan: RecoveryPlan) -> C
     """
     expected = with_roles_moved(committed, plan)
     expected = expected.with_files(clear_confirmations(expected, plan.services))
-    changes = committed.differing({**dict.fromkeys(committed.files), **expected.files})
+    changes = changes_between(committed, expected)
     key_files = ("trust/", RULES, f"nodes/{plan.node}.yaml", f"handed/{CREDENTIAL}.yaml")
     for path in {*committed.files, *written.files}:
         is_bundled = path in changes and path not in committed.files and not path.startswith("assignments/")
@@ -56,7 +56,7 @@ def replaces_keys(change: CommittedChange, plan: RecoveryPlan) -> bool:
     if not any(path.startswith("trust/") for path in change.paths):
         return False
     before, after = change.before, change.after
-    edits = before.differing({**dict.fromkeys(before.files), **after.files})
+    edits = changes_between(before, after)
     return edits.keys() == change.paths and edits == key_changes(before, after, plan)
 
 

@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from gitmesh import fsops
 from gitmesh.app.edits.lost_data import clear_confirmations, restore_services
-from gitmesh.app.edits.save_edits import Changes, write_changes
+from gitmesh.app.edits.save_edits import Changes, changes_between, write_changes
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.deploy_keys import update_node_keys
 from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root, load_root_chain
@@ -136,7 +136,7 @@ class MeshRecovery(Struct, frozen=True):
         after = with_roles_moved(checkout, plan)
         if plan.is_intact and after.mesh.forge and after.mesh.forge.host_keys:
             after = after.with_files(generate_forge_keys(after, plan.node, plan.host))
-        write_changes(checkout, checkout.differing({**dict.fromkeys(checkout.files), **after.files}))
+        write_changes(checkout, changes_between(checkout, after))
 
     def _replace_keys(self) -> None:
         plan, checkout = self.plan, self._open()

@@ -8,7 +8,7 @@ from enum import StrEnum
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.app.edits.save_edits import write_changes
+from gitmesh.app.edits.save_edits import changes_between, write_changes
 from gitmesh.app.publish.base import Base, update_main
 from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.publish.publisher import MeshChange, files_on_disk, publish, require_separable
@@ -94,7 +94,7 @@ class StageCommits(Struct, frozen=True):
             before = open_mesh(worktree.folder)
             write(before)
             after = open_mesh(worktree.folder, like=before)
-        files = before.differing({**dict.fromkeys(before.files), **after.files})
+        files = changes_between(before, after)
         # A trust root differs each time that it is signed, so the killed run's cannot be compared.
         signed = [path for path in files if path.startswith("trust/")] if self._was_killed() else []
         change = MeshChange(f"{kind} {self.old}", files, drafts=files_on_disk(self.clone.folder, signed))
@@ -143,4 +143,4 @@ def _awaits_merge(proposal: PushedBranch, *steps: str) -> OperatorNeededError:
 
 
 def write_mesh(before: Checkout, after: Checkout) -> None:
-    write_changes(before, before.differing({**dict.fromkeys(before.files), **after.files}))
+    write_changes(before, changes_between(before, after))

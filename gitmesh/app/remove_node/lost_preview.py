@@ -14,7 +14,13 @@ from gitmesh.app.remote.ssh import SshError
 from gitmesh.app.remove_node.lost_moves import unarrived_data
 from gitmesh.app.remove_node.lost_plan import LossPlan, with_next_record
 from gitmesh.app.remove_node.old_machine import OldMachine
-from gitmesh.app.remove_node.plan import DataLoss, RemovalPreview, left_behind, target_conflicts
+from gitmesh.app.remove_node.plan import (
+    DataLoss,
+    RemovalPreview,
+    inactive_node_conflict,
+    left_behind,
+    target_conflicts,
+)
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.remove_node.waits import abandon_commands
 from gitmesh.app.roles.old_nodes import is_gone
@@ -147,10 +153,8 @@ def _arriving_nodes(removal: Removal) -> Iterator[str]:
 
 def _new_node_conflicts(removal: Removal, published: PublishedMesh) -> Iterator[str]:
     new, report = removal.checkout.mesh.nodes[removal.new], published.last_report(removal.new)
-    if not new.is_member:
-        yield f"{new.name} is not enrolled, or has left the mesh"
-    elif new.state == "paused":
-        yield f"{new.name} is paused; run: gitmesh node resume {new.name}"
+    if conflict := inactive_node_conflict(new):
+        yield conflict
     elif new.successor:
         yield f"{new.name} is being removed itself"
     elif report and published.now - report.issued > SILENT_AFTER_SECONDS:

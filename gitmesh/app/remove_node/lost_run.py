@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cached_property
 
-from msgspec import Struct
+from msgspec import field
 
 from gitmesh.app.checks.stages import describe_refusal
 from gitmesh.app.edits.lost_data import LostService
@@ -17,18 +17,16 @@ from gitmesh.app.edits.point_choice import FallbackConsent, choose_point
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.deploy_keys import update_node_keys
 from gitmesh.app.log import warn
-from gitmesh.app.remote.shell_steps import ShellStep, StepCallback
-from gitmesh.app.remove_node.commits import RemovalCommit, StageCommits, write_mesh
+from gitmesh.app.remove_node.commits import RemovalCommit, write_mesh
 from gitmesh.app.remove_node.lost_moves import unarrived_data
 from gitmesh.app.remove_node.lost_plan import LossPlan, plan_loss, with_next_record
 from gitmesh.app.remove_node.lost_preview import check_nodes, manual_rotations, preview_loss
 from gitmesh.app.remove_node.plan import RemovalPreview, dns_changes
 from gitmesh.app.remove_node.removal import Removal
-from gitmesh.app.remove_node.waits import RemovalWaits
+from gitmesh.app.remove_node.run import RemovalRun
 from gitmesh.app.status.mesh_status import PublishedMesh, fetch_with_reports
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.transfer import Storage
@@ -39,22 +37,9 @@ _RECOVERY_GUIDE = "`gitmesh help disaster-recovery`"
 LOST_NODE_GUIDE = "`gitmesh help disaster-recovery remove-a-lost-node`"
 
 
-class LostNodeRemoval(Struct, kw_only=True, dict=True):
-    """One run in `clone`. Methods raise `CommandError`, `RepoError` and `OperatorNeededError`.
-
-    `review` receives the preview before the first change, and raises to prevent it.
-    """
-
-    clone: OperatorClone
-    old: str
-    to: str | None
+class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
     consent: FallbackConsent
-    waits: RemovalWaits
-    review: Callable[[RemovalPreview], None]
-    on_step: StepCallback
-    notes: list[str] = []
-    """What the operator should know or do afterwards."""
-    _points: dict[str, Point | None] = {}
+    _points: dict[str, Point | None] = field(default_factory=dict)
     _confirmed: Sequence[LostService] | None = None
     """The losses that the operator has accepted in this run."""
 
@@ -143,10 +128,6 @@ class LostNodeRemoval(Struct, kw_only=True, dict=True):
     def _published(self) -> PublishedMesh:
         return fetch_with_reports(self.clone.folder, None)
 
-    @property
-    def _commits(self) -> StageCommits:
-        return StageCommits(self.clone, self.old)
-
     def _read(self) -> Removal:
         return self._removal(open_mesh(self.clone.folder, self._commits.update().commit))
 
@@ -171,9 +152,6 @@ class LostNodeRemoval(Struct, kw_only=True, dict=True):
             write_mesh(main, result(plan))
 
         self._commits.publish(kind, write)
-
-    def _announce(self, purpose: str) -> None:
-        self.on_step(ShellStep(self.clone.folder, "", purpose=purpose))
 
 
 def _refuse_roles(removal: Removal) -> None:

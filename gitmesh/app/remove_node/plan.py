@@ -25,7 +25,7 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.declare.relay_spec import ssh_relays
 from gitmesh.core.model.behind_proxy import EDGE_SEAT
 from gitmesh.core.model.ids import node_of
-from gitmesh.core.model.mesh import ProviderKind
+from gitmesh.core.model.mesh import Node, ProviderKind
 from gitmesh.core.model.port_range import format_ports, port_count
 from gitmesh.core.model.transfer import Storage
 from gitmesh.core.plan.public_changes import public_changes
@@ -131,14 +131,17 @@ def dns_changes(removal: Removal) -> list[str]:
     return lines
 
 
+def inactive_node_conflict(node: Node) -> str:
+    """Return why the node would not apply a deployment, or ""."""
+    if not node.is_member:
+        return f"{node.name} is not enrolled, or has left the mesh"
+    return f"{node.name} is paused; run: gitmesh node resume {node.name}" if node.state == "paused" else ""
+
+
 def _node_conflicts(removal: Removal) -> Iterator[str]:
     mesh = removal.checkout.mesh
     old, new = removal.node, mesh.nodes[removal.new]
-    for node in (old, new):
-        if not node.is_member:
-            yield f"{node.name} is not enrolled, or has left the mesh"
-        elif node.state == "paused":
-            yield f"{node.name} is paused; run: gitmesh node resume {node.name}"
+    yield from filter(None, map(inactive_node_conflict, (old, new)))
     if new.successor:
         yield f"{new.name} is being removed itself"
     for id_ in removal.services:

@@ -41,7 +41,7 @@ from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.trust.succession import PENDING_ROOT_PATH
 
 
-class NodeRemoval(Struct, kw_only=True):
+class RemovalRun(Struct, kw_only=True):
     """One run in `clone`. Methods raise `CommandError`, `RepoError` and `OperatorNeededError`.
 
     `review` receives the preview before the first change, and raises to prevent it.
@@ -50,14 +50,24 @@ class NodeRemoval(Struct, kw_only=True):
     clone: OperatorClone
     old: str
     to: str | None
-    signing: RootSigning
-    recovery_key: Path | None
-    dns_changed: bool
     waits: RemovalWaits
     review: Callable[[RemovalPreview], None]
     on_step: StepCallback
     notes: list[str] = []
     """What the operator should know or do afterwards."""
+
+    @property
+    def _commits(self) -> StageCommits:
+        return StageCommits(self.clone, self.old)
+
+    def _announce(self, purpose: str) -> None:
+        self.on_step(ShellStep(self.clone.folder, "", purpose=purpose))
+
+
+class NodeRemoval(RemovalRun, kw_only=True):
+    signing: RootSigning
+    recovery_key: Path | None
+    dns_changed: bool
 
     def preview(self) -> RemovalPreview:
         removal = Removal.of(open_mesh(self.clone.folder, "HEAD").fetched(), self.old, self.to)
@@ -222,10 +232,6 @@ class NodeRemoval(Struct, kw_only=True):
         self._announce("Wait for the secrets to rotate.")
         self.notes += self.waits.settle()
 
-    @property
-    def _commits(self) -> StageCommits:
-        return StageCommits(self.clone, self.old)
-
     def _read(self) -> Removal:
         """Return the removal as origin's main has it. The working tree may have the operator's edits."""
         return Removal.of(open_mesh(self.clone.folder, self._commits.update().commit), self.old, self.to)
@@ -235,9 +241,6 @@ class NodeRemoval(Struct, kw_only=True):
 
     def _role_move(self, removal: Removal) -> RoleMove:
         return RoleMove(removal, self.signing, self.recovery_key, self.on_step)
-
-    def _announce(self, purpose: str) -> None:
-        self.on_step(ShellStep(self.clone.folder, "", purpose=purpose))
 
 
 def _write_moved_services(draft: Removal) -> None:

@@ -26,6 +26,11 @@ def assignment_of(id_: str) -> str:
     return id_.partition(".")[0]
 
 
+def assignment_path(id_: str) -> str:
+    """Return the path of an assignment's own file in the mesh repository."""
+    return f"assignments/{node_of(id_)}/{module_of(id_)}.yaml"
+
+
 def orphan_order(id_: str) -> tuple[int, str]:
     """Return a sort key that orders orphan IDs numerically, with `o9` before `o10`."""
     return len(id_), id_

@@ -7,6 +7,7 @@ from enum import StrEnum
 
 from msgspec import Struct
 
+from gitmesh.core.data.orphans import is_trusted
 from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.frozen_text import parse_secret_part
 from gitmesh.core.model.ids import node_of
@@ -47,7 +48,7 @@ def forecast_availability(
     effects: dict[str, list[_Effect]] = {}
     for plan in plans:
         id_ = plan.assignment
-        if plan.change != "changed" or id_ not in after or not is_deployed_to(resolution, id_):
+        if plan.change != "changed" or id_ not in after or not is_trusted(resolution.mesh, node_of(id_)):
             continue
         old, new = before.get(id_), after[id_]
         if (old or new).stopped or not new.containers:
@@ -71,12 +72,6 @@ def forecast_availability(
         if binding.by in after[id_].needs or binding.contract.name in ("route", FORWARD_AUTH):
             effects[id_].append((Availability.AT_RISK, f"{binding.by} restarts"))
     return {id_: _worst(found) for id_, found in effects.items()}
-
-
-def is_deployed_to(resolution: Resolution, id_: str) -> bool:
-    """Return whether the service's node still receives deployments."""
-    node = resolution.mesh.nodes.get(node_of(id_))
-    return node is not None and node.state != "revoked"
 
 
 def _container_effects(plan: AssignmentPlan, old: AssignmentSpec, new: AssignmentSpec) -> Iterator[_Effect]:

@@ -9,7 +9,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.data.marker import marker_of
-from gitmesh.core.data.orphans import describe_orphan, purge_warning
+from gitmesh.core.data.orphans import describe_orphan, is_trusted, purge_warning
 from gitmesh.core.data.removed_backups import backup_purges
 from gitmesh.core.data.renames import apply_node_renames
 from gitmesh.core.declare.declarations import build_declarations
@@ -30,7 +30,7 @@ from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.plan_steps import Step, Verb, sort_steps
 from gitmesh.core.model.port_range import format_ports, recorded_ranges
 from gitmesh.core.model.record import AssignmentRecord, Record
-from gitmesh.core.plan.availability import Forecast, forecast_availability, is_deployed_to
+from gitmesh.core.plan.availability import Forecast, forecast_availability
 from gitmesh.core.plan.differences import Difference, find_differences
 from gitmesh.core.plan.mesh_risks import (
     data_risks,
@@ -243,7 +243,7 @@ def _rotations_by_reader(secrets: Iterable[SecretPlan], new: Resolution) -> dict
         verb, secret = each.step.verb, new.secrets.get(each.step.subject)
         if secret and (verb is Verb.ROTATE_SECRET or (verb is Verb.TAKE_SECRET and each.restarts)):
             for reader in each.readers:
-                if is_deployed_to(new, reader):
+                if is_trusted(new.mesh, node_of(reader)):
                     rotated.setdefault(reader, []).append(secret.handed or secret.id)
     return rotated
 

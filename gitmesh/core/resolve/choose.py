@@ -12,7 +12,7 @@ from msgspec import Struct, field
 from msgspec.structs import force_setattr
 
 from gitmesh.core.definition.checker import suggest
-from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.ids import assignment_path, node_of
 from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
 from gitmesh.core.model.refusal import Code, Cost, Drop, Fix, ProviderOption, Refusal, RelatedPlace
 from gitmesh.core.model.route import FORWARD_AUTH
@@ -272,7 +272,7 @@ def _choose_by_label(
         related=(RelatedPlace(requirement.at, "required here"),),
         answers=(suggest(provider, candidates.able, "eligible provider"),),
         root=f"choice {contract}.{label}" if provider in mesh.assignments else f"assignment {provider}",
-        missing=(f"assignments/{node_of(provider)}/{module_of(provider)}.yaml",),
+        missing=(assignment_path(provider),),
     )
 
 

@@ -14,7 +14,7 @@ from gitmesh.core.data.orphans import copies_of, is_trusted
 from gitmesh.core.data.requirements import has_content
 from gitmesh.core.model.backup import RemovedState
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_5, can_read
-from gitmesh.core.model.ids import module_of, node_of, orphan_order
+from gitmesh.core.model.ids import assignment_path, module_of, node_of, orphan_order
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import Orphan, Record, Resource
 from gitmesh.core.model.refusal import Code, Cost, Fix, Refusal
@@ -77,7 +77,7 @@ def check_final_servers(draft: ResolutionDraft) -> Iterator[Refusal]:
     ):
         if server not in draft.record.assignments or not is_trusted(mesh, node_of(server)):
             continue
-        path = f"assignments/{node_of(server)}/{module_of(server)}.yaml"
+        path = assignment_path(server)
         yield Refusal(
             Code.PROVIDER_IN_USE,
             server,
