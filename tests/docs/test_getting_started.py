@@ -16,6 +16,7 @@ from tests.cli.commands.test_node_adopt import COMPOSE
 from tests.images.local_registry import serving
 from tests.lab.mesh import code_blocks
 from tests.real import PROJECT
+from tests.recipe_runner import sections
 from tests.template import TEMPLATE
 
 
@@ -64,7 +65,9 @@ def test_local_mesh_guide_works_as_written(tmp_path: Path) -> None:
 @pytest.mark.real
 def test_adoption_guide_works_as_written(tmp_path: Path) -> None:
     """A fake docker reports a forge, and running.json describes a wiki."""
-    adopt, draft, take_over, *_ = code_blocks((PROJECT / "docs/how-to/adopt-containers.md").read_text())
+    steps = sections("how-to/adopt-containers.md")
+    adopt, draft = steps["1. Generate assignments"]
+    (take_over,) = steps["3. Deploy and take over"]
     mesh = shutil.copytree(TEMPLATE, tmp_path / "mesh")
     shutil.rmtree(mesh / "assignments/athens")
     machine = (
