@@ -1,5 +1,7 @@
 """The command reference, from the Click commands."""
 
+import inspect
+import re
 import sys
 from collections.abc import Iterator
 
@@ -9,6 +11,9 @@ from gitmesh.cli.main import COMMANDS, cli
 from tools.reference.markdown import heading_link, table
 
 _WIDTH = 88
+_CODE_OR_ASTERISK = re.compile(r"(`[^`]*`)|\*")
+_PREFORMATTED = "\b\n"
+"""Starts a paragraph that Click does not wrap."""
 
 
 def blocks() -> Iterator[str]:
@@ -34,7 +39,30 @@ def blocks() -> Iterator[str]:
         yield f"## {title}"
         for context in contexts:
             yield f"### {context.command_path}"
-            yield f"```text\n{context.get_help()}\n```"
+            yield from _describe(context)
+
+
+def _describe(context: click.Context) -> Iterator[str]:
+    """Yield a command's help as paragraphs and a list, which wrap on a phone, unlike Click's columns."""
+    command = context.command
+    yield f"```text\n{command.get_usage(context)}\n```"
+    for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
+        if paragraph.startswith(_PREFORMATTED):
+            yield f"```text\n{paragraph.removeprefix(_PREFORMATTED)}\n```"
+        else:
+            yield _escape(paragraph)
+    records = (each.get_help_record(context) for each in command.params if isinstance(each, click.Option))
+    options = [f"- `{name}`: {_escape(text)}" for name, text in filter(None, records)]
+    if options:
+        yield "Options:"
+        yield "\n".join(options)
+    if command.epilog:
+        yield f"```text\n{command.epilog}\n```"
+
+
+def _escape(text: str) -> str:
+    """Return the text as one line, with the asterisks outside code escaped."""
+    return _CODE_OR_ASTERISK.sub(lambda found: found[1] or r"\*", " ".join(text.split()))
 
 
 def _walk(parent: click.Context, name: str) -> Iterator[click.Context]:
