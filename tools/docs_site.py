@@ -77,7 +77,7 @@ def main() -> None:
     shutil.copytree(docs, copy)
     for page in docs.rglob("*.md"):
         markdown = replace_outside_links(page.read_text("utf-8"), page, docs)
-        if page.is_relative_to(docs / "development"):
+        if page.is_relative_to(docs / "development") or page == docs / "README.md":
             markdown = _EXCLUDE_FROM_SEARCH + markdown
         (copy / page.relative_to(docs)).write_text(markdown, "utf-8")
     (copy / _CHANGELOG).write_text(changelog_page(docs), "utf-8")
