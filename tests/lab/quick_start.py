@@ -103,9 +103,28 @@ def _offer_modules(booted: Lab) -> None:
     images = quick_start_images((laptop.home / "pebble.crt").read_text())
     for name, reference in Registry(booted).publish_all(images).items():
         use_image(modules, name, reference)
+    _use_lab_authority(modules)
+    laptop.run("mount", "--bind", "/root/modules", str(_MODULES))
+
+
+def _use_lab_authority(modules: Path) -> None:
     caddy, authority = modules / "caddy/module.yaml", f"acme_ca https://{ACME}:14000/dir"
     caddy.write_text(caddy.read_text().replace("admin unix/", f"{authority}\n          admin unix/"))
-    laptop.run("mount", "--bind", "/root/modules", str(_MODULES))
+
+
+def module_image(laptop: Machine, module: str) -> str:
+    """Return the lab's image for one of the quick start's modules."""
+    (image,) = re.findall(r"image: (\S+)", (laptop.home / f"modules/{module}/module.yaml").read_text())
+    return str(image)
+
+
+def use_lab_modules(laptop: Machine, installation: Path) -> None:
+    """Make a wheel that is installed in the folder `installation` use the lab's images and authority."""
+    modules = installation / "gitmesh/_assets/mesh-repo-template/modules"
+    for name in ("caddy", "gitea", "postgres"):
+        module = modules / name / "module.yaml"
+        module.write_text(re.sub(r"image: \S+", f"image: {module_image(laptop, name)}", module.read_text()))
+    _use_lab_authority(modules)
 
 
 def run_on_laptop(booted: Lab, line: str, check: bool = True, within: float = 900) -> CommandResult:

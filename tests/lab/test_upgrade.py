@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import io
 import json
-import re
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -27,7 +26,16 @@ from gitmesh.core.model.format_versions import FORMAT_RELEASES, V0_3
 from tests.forge.gitea_server import wait_for
 from tests.lab.debian import replace_root_login
 from tests.lab.lab import Lab
-from tests.lab.quick_start import ACME, LAPTOP, SECOND, SERVER, SITE, START, boot_machines, run_on_laptop
+from tests.lab.quick_start import (
+    LAPTOP,
+    SECOND,
+    SERVER,
+    SITE,
+    START,
+    boot_machines,
+    run_on_laptop,
+    use_lab_modules,
+)
 from tests.years.released_programs import install_release
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
@@ -74,13 +82,7 @@ def install_both_versions(lab: Lab) -> None:
     home = lab[LAPTOP].home
     ZipFile(io.BytesIO(build_wheel())).extractall(home / "new")
     install_release(V0_3, home / "old")
-    for name in ("caddy", "gitea", "postgres"):
-        (image,) = re.findall(r"image: \S+", (home / f"modules/{name}/module.yaml").read_text())
-        module = home / f"old/gitmesh/_assets/mesh-repo-template/modules/{name}/module.yaml"
-        text = re.sub(r"image: \S+", image, module.read_text())
-        module.write_text(
-            text.replace("admin unix/", f"acme_ca https://{ACME}:14000/dir\n          admin unix/")
-        )
+    use_lab_modules(lab[LAPTOP], home / "old")
 
 
 @pytest.fixture(scope="module")
