@@ -20,7 +20,7 @@ from tools.generated_scripts.script import Script
 from tools.generated_scripts.workflows import workflow_scripts
 from tools.software import PROJECT
 
-_FOLDERS = (".ci", "catalogue", "gitmesh", "hooks", "mesh-repo-template")
+_FOLDERS = (".ci", "benchmarks", "catalogue", "gitmesh", "hooks", "mesh-repo-template")
 _SHEBANG = re.compile(rb"#!.*\b(ba)?sh\b")
 _MESH_REFERENCE = re.compile(r"(?<!\$)\$\{[a-z][\w-]*:[a-z][^}]*\}")
 

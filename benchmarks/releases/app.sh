@@ -1,0 +1,22 @@
+#!/bin/sh
+# The deployed application. Its image sets VERSION and START_SECONDS.
+set -eu
+
+if [ "$1" = migrate ]; then
+    url=${DATABASE_URL:-$(cat "$DATABASE_URL_FILE")}
+    exec psql "$url" --quiet --command "create table if not exists release_$VERSION ()"
+fi
+
+sleep "$START_SECONDS"
+cat > /tmp/nginx.conf <<END
+daemon off;
+pid /tmp/nginx.pid;
+events {}
+http {
+    access_log off;
+    client_body_temp_path /tmp; proxy_temp_path /tmp; fastcgi_temp_path /tmp;
+    uwsgi_temp_path /tmp; scgi_temp_path /tmp;
+    server { listen 8000; return 200 "version $VERSION"; }
+}
+END
+exec nginx -e stderr -c /tmp/nginx.conf
