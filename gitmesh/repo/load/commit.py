@@ -67,6 +67,7 @@ from gitmesh.repo.load.mesh_file import (
     seats_of,
 )
 from gitmesh.repo.load.module import read_module
+from gitmesh.repo.load.newer_spellings import check_newer_spellings
 from gitmesh.repo.load.nodes import (
     check_addresses_differ,
     check_earlier_names,
@@ -176,6 +177,9 @@ class _CommitLoader:
         modules = self._load_modules(contracts, seats)
         nodes = self._load_nodes()
         assignments, modules = self._load_assignments(modules, nodes)
+        if "mesh.yaml" not in self.broken:
+            assigning = (*(file for _, _, file in self.paths.assignments), *self.paths.spreads.values())
+            self.refusals += check_newer_spellings(settings, self.files, assigning)
         previews = derive_previews(
             assignments.values(), modules, self.broken, self.paths.handed, settings.get("domain")
         )

@@ -19,6 +19,7 @@ from gitmesh.composefile.read.dotenv import read_variables
 from gitmesh.core.model.refusal import Code
 from gitmesh.images.registry import MissingImageError, RegistryError
 from gitmesh.images.update import ImageUpdate
+from gitmesh.repo.load.commit import load
 from gitmesh.repo.load.mesh_file import check_mesh_file
 from gitmesh.trust.secret import Secret
 from tests.cli.small_mesh import write_mesh
@@ -26,6 +27,7 @@ from tests.core.resolve.test_crossings import HANDED
 from tests.core.resolve.test_previews import FILES, MODULE, PREVIEW, STAGE, edited, previews, resolved
 
 DIGEST = f"sha256:{'a' * 64}"
+UPGRADED = edited("mesh.yaml", "'0.4.0'", "'0.5.0'")
 
 
 @pytest.fixture(scope="module")
@@ -162,7 +164,7 @@ def test_runaway_variables_are_refused_with_their_line(text, line):
 
 @pytest.mark.parametrize(("spelling", "ranges"), [("none", ()), ("[]", ()), ("any", None)])
 def test_outbound_has_the_same_spellings_in_files_and_set(checkout, spelling, ranges):
-    in_file = changed(checkout, {STAGE: f"{FILES[STAGE]}outbound: {spelling}\n"})
+    in_file = changed(checkout, {**UPGRADED, STAGE: f"{FILES[STAGE]}outbound: {spelling}\n"})
     by_set = checkout.with_files(
         set_values(checkout, "stage@athens", {"outbound": spelling}, None, None).changes
     )
@@ -174,8 +176,26 @@ def test_outbound_has_the_same_spellings_in_files_and_set(checkout, spelling, ra
     ("size", "read"), [("512MB", "512m"), ("1.5G", f"{3 << 29}b"), ("9m", ""), ("x", "")]
 )
 def test_preview_memory_takes_the_sizes_of_limits(size, read):
-    changes = edited("mesh.yaml", "# ours", f"previews: {{memory: {size}}}")
+    changes = edited("mesh.yaml", "'0.4.0'", f"'0.5.0'\npreviews: {{memory: {size}}}")
     assert resolved(changes, refused=() if read else [Code.SCHEMA]).mesh.previews.memory == (read or "512m")
+
+
+@pytest.mark.parametrize(
+    ("path", "text", "is_new"),
+    [
+        (STAGE, "outbound: none", True),
+        (STAGE, "outbound: any", True),
+        (STAGE, "outbound: []", False),
+        ("spreads/shop.yaml", "label: unused\noutbound: none", True),
+        ("mesh.yaml", "previews: {memory: 512MB}", True),
+        ("mesh.yaml", "previews: {memory: 268435456}", True),
+        ("mesh.yaml", "previews: {memory: 2g}", False),
+    ],
+)
+def test_new_spellings_wait_for_the_upgrade(path, text, is_new):
+    files = FILES | {path: f"{FILES.get(path, '')}{text}\n"}
+    refusals = load({name: each.encode() for name, each in files.items()})[1]
+    assert [each.at.file for each in refusals if each.code is Code.RELEASE_NEEDED] == [path] * is_new
 
 
 @pytest.mark.parametrize(("value", "warns"), [("=1", True), ("1=", False)])
