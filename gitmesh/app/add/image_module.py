@@ -93,7 +93,7 @@ def module_document(name: str, image: str, settings: ImageSettings, gate: KeyGat
         containers["worker"] = {"like": main, **_escaped_commands(settings.worker)}
     if after:
         containers[_REDIS] = _private_redis(gate)
-    release = {"at": RELEASE, "like": main, **_escaped_commands(settings.release), **after}
+    release = {"at": _release_event(settings), "like": main, **_escaped_commands(settings.release), **after}
     jobs = {"release": release} if settings.release else {}
 
     parts = _without_empty({"requires": requires, "containers": containers, "jobs": jobs})
@@ -117,8 +117,32 @@ def describe_module(document: Mapping[str, Json], settings: ImageSettings) -> It
         yield f"it keeps {', '.join(settings.volumes)}; other files are lost at each restart"
     else:
         yield "it has no --volume, so the files that it writes are lost at each restart"
-    if settings.volumes and settings.release:
+    if settings.release:
+        yield from _release_notes(settings)
+
+
+def _release_event(settings: ImageSettings) -> str:
+    """Return when the release command runs.
+
+    Without a database server, it migrates files such as SQLite's. A release job cannot write to those,
+    because the old version is still using them.
+    """
+    return "init" if settings.volumes and not settings.has_database else RELEASE
+
+
+def _release_notes(settings: ImageSettings) -> Iterator[str]:
+    if _release_event(settings) != RELEASE:
+        yield (
+            "the release command can write to those directories, so it runs before each start; "
+            "if it fails, the service stays down"
+        )
+    elif settings.volumes:
         yield "warning: the release command can only read those directories"
+    elif not settings.has_database:
+        yield (
+            "the release command's files are discarded; "
+            "for a database, pass --with postgres, or --volume with SQLite's directory"
+        )
 
 
 def _application(

@@ -27,6 +27,7 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.images import ImageFacts, facts_of
 from gitmesh.images.registry import RemoteImage
 
+_DATABASES = frozenset((BackingService.POSTGRES, BackingService.MARIADB))
 _TLS_PORTS = (443, 8443)
 _TIMINGS = {"interval": "Interval", "timeout": "Timeout", "start_period": "StartPeriod"}
 _SHELL_SYNTAX = re.compile(r"[$&|;<>`*\n]|^\s*\w+=")
@@ -47,6 +48,10 @@ class ImageSettings(Struct, frozen=True, kw_only=True):
     worker: Mapping[str, Sequence[str]]
     """Both have the `command` or the `entrypoint` to run, or are empty."""
 
+    @property
+    def has_database(self) -> bool:
+        return not _DATABASES.isdisjoint(self.backing)
+
 
 def check_options(options: ImageOptions) -> None:
     """Raise UsageError for options that fit no image."""
@@ -64,7 +69,7 @@ def check_options(options: ImageOptions) -> None:
                 "--volume expects a directory in the container, such as /data\n"
                 "to choose its place on the node, also pass --place data=PATH"
             )
-    if {BackingService.POSTGRES, BackingService.MARIADB} <= {*options.backing}:
+    if _DATABASES.issubset(options.backing):
         raise UsageError("DATABASE_URL can name only one database\npass --with postgres or --with mariadb")
     _split_command("--release-command", options.release_command)
     _split_command("--worker", options.worker)

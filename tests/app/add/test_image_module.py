@@ -188,3 +188,17 @@ def test_module_fits_the_release_of_the_mesh(release):
 def test_job_with_its_own_entrypoint_needs_the_newest_release():
     module = document(config={"Entrypoint": ["node", "a.js"]}, release_command="node b.js")
     assert (refusals(module, V0_4), refusals(module, V0_5)) == ({Code.RELEASE_NEEDED}, set())
+
+
+@pytest.mark.parametrize(
+    ("volumes", "backing", "event"),
+    [
+        (["/data"], [], "init"),
+        (["/data"], [BackingService.REDIS], "init"),
+        (["/data"], [BackingService.POSTGRES], "release"),
+        ([], [], "release"),
+    ],
+)
+def test_release_command_can_migrate_a_database_in_a_volume(volumes, backing, event):
+    module = document(volumes=volumes, backing=backing, release_command="migrate", worker="work")
+    assert module["jobs"]["release"]["at"] == event and not refusals(module, V0_5)
