@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import click
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.app.add.image_request import NONE, BackingService, ImageOptions
+from gitmesh.app.errors import UsageError
 from gitmesh.cli.options import Command
 
 _OPTIONS = (
@@ -61,11 +63,25 @@ class TerminalImagePrompter(Struct, frozen=True):
         if exposed:
             return str(click.prompt("HTTP port", type=click.Choice([*map(str, exposed), NONE])))
         click.echo("The image exposes no port. The application receives your answer in PORT.")
-        return str(click.prompt(f"HTTP port, or `{NONE}`", default="8080"))
+        return str(click.prompt(f"HTTP port, or `{NONE}`", default="8080", value_proc=_valid("port")))
 
     def ask_health_path(self) -> str:
         if self.yes:
             return ""
         click.echo("The image has no health check. Without a page to request, only its port is checked.")
         question = "Health check path, such as /health (leave empty to skip)"
-        return str(click.prompt(question, default="", show_default=False))
+        return str(click.prompt(question, default="", show_default=False, value_proc=_valid("health")))
+
+
+def _valid(option: str) -> Callable[[str], str]:
+    """Return a check that repeats the question after an invalid answer, because a build may precede it."""
+    from gitmesh.app.add.image_settings import check_options
+
+    def check(answer: str) -> str:
+        try:
+            check_options(replace(ImageOptions(), **{option: answer or NONE}))
+        except UsageError as error:
+            raise click.UsageError(error.message) from None
+        return answer
+
+    return check

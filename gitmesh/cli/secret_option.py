@@ -36,3 +36,8 @@ def read_secret_options(options: Iterable[str]) -> dict[str, Secret]:
             )
         secrets[key] = strip_newline(read_secret_file(Path(file)))
     return secrets
+
+
+def secret_files(options: Iterable[str]) -> list[Path]:
+    """Return the files of valid --secret options."""
+    return [Path(each.partition("=")[2]) for each in options]

@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from pathlib import Path
 
 from msgspec import Struct
@@ -17,6 +18,7 @@ from msgspec import Struct
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.release.push_login import CI_VARIABLES, private_config
+from gitmesh.app.release.short_names import docker_hub_by_default
 from gitmesh.app.release.source import BuildSource
 from gitmesh.core.model.declaration import registry_of
 from gitmesh.images.registry import RemoteImage, describe_image
@@ -25,7 +27,7 @@ from gitmesh.report.safe import safe
 from gitmesh.trust.secret import Secret
 
 ENGINES = ("docker", "podman")
-"""In the order of preference. A Dockerfile may rely on Docker's extensions and default registry."""
+"""In the order of preference. A Dockerfile may rely on Docker's extensions."""
 _STDERR = 2
 _PROBE_SECONDS = 30
 _PUSHED_DIGEST = re.compile(r"digest: (sha256:[0-9a-f]{64})")
@@ -59,7 +61,9 @@ class BuildEngine(Struct, frozen=True):
             options.append("--load")  # or a builder in a container leaves an earlier image under the name
         # An attestation has the time of its build, so an unchanged image would get a new digest.
         settings = {"BUILDX_NO_DEFAULT_ATTESTATIONS": "1", **_environment()}
-        if self._run(["build", *options, str(source.folder)], settings, stdout=_STDERR).returncode:
+        with docker_hub_by_default() if self.name == "podman" else nullcontext({}) as search:
+            done = self._run(["build", *options, str(source.folder)], settings | search, stdout=_STDERR)
+        if done.returncode:
             raise _build_error(architecture)
 
         (document,) = json.loads(self._output("image", "inspect", local_name))

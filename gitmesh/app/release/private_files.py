@@ -1,4 +1,4 @@
-"""Find the `.env` files and git histories that a build could copy into its image."""
+"""Find the `.env` files, git histories and secret files that a build could copy into its image."""
 
 from __future__ import annotations
 
@@ -25,19 +25,17 @@ class _IgnoreRule(Struct, frozen=True):
     is_exception: bool
 
 
-def private_file_warning(source: BuildSource, engine: str) -> str | None:
+def private_file_warning(source: BuildSource, engine: str, secret_files: Sequence[Path] = ()) -> str | None:
     """Return a warning if the Dockerfile copies private files that the engine's ignore file lets through."""
     ignore_file = _find_ignore_file(source, engine)
     rules = _read_rules(ignore_file) if ignore_file.is_file() else []
     copied = _copied_patterns(source.dockerfile.read_text(errors="replace"))
-    exposed = [
-        path
-        for path in _private_paths(source.folder, rules)
-        if any(_matches(pattern, path) for pattern in copied)
-    ]
+    exclusions = {path: path for path in _secret_paths(source.folder, secret_files, rules)}
+    exclusions |= {path: f"**/{posixpath.basename(path)}" for path in _private_paths(source.folder, rules)}
+    exposed = [path for path in exclusions if any(_matches(pattern, path) for pattern in copied)]
     if not exposed:
         return None
-    patterns = sorted({f"`**/{posixpath.basename(path)}`" for path in exposed})
+    patterns = sorted({f"`{exclusions[path]}`" for path in exposed})
     return (
         f"{first_and_more(exposed)} could enter the image, where anyone who can pull it can read secrets; "
         f"add {' and '.join(patterns)} to {ignore_file}"
@@ -68,6 +66,15 @@ def _copied_patterns(dockerfile: str) -> list[str]:
             words = [word.strip('[]",') for word in arguments.split() if not word.startswith("--")]
             patterns += [_normalise(word) for word in words[:-1] if word]
     return ["**" if each in ("", ".") or "$" in each else each for each in patterns]
+
+
+def _secret_paths(context: Path, files: Sequence[Path], rules: Sequence[_IgnoreRule]) -> Iterator[str]:
+    """Yield those of `files` that the engine receives. It copies a link without its target."""
+    for file in map(Path.resolve, files):
+        if file.is_relative_to(context):
+            path = file.relative_to(context).as_posix()
+            if not _is_ignored(path, rules):
+                yield path
 
 
 def _private_paths(context: Path, rules: Sequence[_IgnoreRule]) -> Iterator[str]:

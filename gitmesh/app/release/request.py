@@ -21,6 +21,8 @@ class ReleaseRequest(Struct, frozen=True, kw_only=True):
     service: AddRequest
     source: BuildSource
     image_options: ImageOptions = ImageOptions()
+    secret_files: Sequence[Path] = ()
+    """The files from which the secrets of `service` were read."""
     repository: str | None = None
     containers: Sequence[str] = ()
     engine: str | None = None

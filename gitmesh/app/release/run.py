@@ -9,7 +9,8 @@ from pathlib import Path
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gitmesh.app.add.image_request import ImageOptions, ImageRequest
+from gitmesh.app.add.image_request import NONE, ImageOptions, ImageRequest
+from gitmesh.app.add.image_settings import decide_settings
 from gitmesh.app.add.run import AddListener, AddResult, add_service, find_proposed, select_image_node
 from gitmesh.app.edits.assign import AssignOptions
 from gitmesh.app.edits.save_edits import write_changes
@@ -147,6 +148,7 @@ class _Release(Struct, frozen=True):
         repository = self._first_repository(tree)
         node = self._select_node(tree, repository)
         image = self._build(tree, [node])
+        self._check_image(tree, repository, image)
 
         registry = self._missing_registry(tree, repository, node)
         if registry and (waiting := self._add_registry(registry)):
@@ -160,7 +162,10 @@ class _Release(Struct, frozen=True):
             added = self._add(tree, node, upload, image)
         except CommandError as error:
             if registry and upload.pushed is None:
-                error.message += f"\nonly {registry} was added; it stays, and the next release uses it"
+                error.message += (
+                    f"\nonly {registry} was added; it stays, and the next release uses it\n"
+                    f"to remove it instead: gitmesh remove {registry} --sync"
+                )
             raise
         if added.pull_request and upload.pushed:
             self._keep_proposed(upload, image, added.pull_request)
@@ -184,8 +189,20 @@ class _Release(Struct, frozen=True):
             if request.service.node is None and len(nodes) != 1:
                 raise UsageError(f"pass --node with one of {first_and_more(sorted(nodes))}")
             return require_node(tree.mesh, request.service.node or min(nodes))
-        wanted = self._image_request(repository or f"{_REGISTRY}.invalid/{request.module}")
+        wanted = self._image_request(self._provisional(repository))
         return select_image_node(replace(request.service, image=wanted), self.listener, request.prompter)
+
+    def _provisional(self, repository: str | None) -> str:
+        return repository or f"{_REGISTRY}.invalid/{self.request.module}"
+
+    def _check_image(self, tree: Checkout, repository: str | None, image: BuiltImage) -> None:
+        """Refuse an image that needs further options before a registry is added for it."""
+        request = self.request
+        if not tree.has_module_files(request.module):
+            options = request.image_options
+            if request.image_prompter and options.port is None:  # it will be asked for
+                options = replace(options, port=NONE, health=None)
+            decide_settings(self._provisional(repository), image.facts, options, None)
 
     def _add(self, tree: Checkout, node: Node, upload: _Upload, image: BuiltImage) -> AddResult:
         request, service = self.request, replace(self.request.service, node=node.name)
@@ -285,7 +302,8 @@ class _Release(Struct, frozen=True):
     def _build(self, checkout: Checkout, nodes: Sequence[Node]) -> BuiltImage:
         source = self.request.source
         architecture = build_architecture(checkout, nodes, self.request.architecture)
-        for warning in filter(None, (source.git_warning(), private_file_warning(source, self.engine.name))):
+        exposure = private_file_warning(source, self.engine.name, self.request.secret_files)
+        for warning in filter(None, (source.git_warning(), exposure)):
             self._warn(warning)
         self.listener.progress(
             f"building {source.dockerfile} for linux/{architecture} with {self.engine.name}"

@@ -16,7 +16,7 @@ from gitmesh.cli.options import format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.pr_option import implied_sync_option
-from gitmesh.cli.secret_option import read_secret_options, secret_option
+from gitmesh.cli.secret_option import read_secret_options, secret_files, secret_option
 
 if TYPE_CHECKING:
     from gitmesh.app.release.request import ReleaseRequest
@@ -89,8 +89,8 @@ def release(workflow: str | None, form: str, **options: Any) -> None:
 
     In the application's directory, pass --repo once. Its git clone then remembers the mesh.
 
-    Exits with 1 if the build, the push or the deployment fails, and with 75 if main is protected and the
-    release awaits a merge.
+    Exits with 1 if the build, the push or the deployment fails, and with 75 if the release awaits a merge.
+    With --pr, it exits with 0 once a pull request has this build.
     """
     from gitmesh.app.release.run import release_source
     from gitmesh.app.release.workflow import write_workflow
@@ -141,6 +141,7 @@ def _build_request(options: dict[str, Any], *, interactive: bool) -> ReleaseRequ
         service=service,
         source=source,
         image_options=pop_image_options(options),
+        secret_files=secret_files(options["secrets"]),
         repository=parse_repository(options["image"]) if options["image"] else None,
         containers=options["containers"],
         engine=options["engine"],

@@ -1,10 +1,14 @@
 """`gitmesh release` with real engines, registries and a vault. Only SSH and the waits are replaced."""
 
 import json
+import os
 import platform
+import pty
 import shlex
 import shutil
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, redirect_stdout
 from pathlib import Path
 
 import jsonschema
@@ -14,6 +18,7 @@ from gitmesh.app.nodes.site import SiteProbe
 from gitmesh.app.remote.access import Route
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
+from gitmesh.cli.main import cli
 from gitmesh.cli.output.sync import SyncOutput
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.fsops import RootDir
@@ -38,6 +43,7 @@ SCHEMA = json.loads((asset("schemas") / "released.json").read_text())
 FOREIGN = {"x86_64": "aarch64", "aarch64": "x86_64"}[platform.machine()]
 WEB = ("--target=web", "--engine=podman")
 MODULE = "modules/shop/module.yaml"
+WITHOUT_PORT = "FROM scratch AS web\nCOPY index.html /\n"
 
 
 @pytest.fixture(scope="module")
@@ -94,6 +100,24 @@ def release(*words, code=0):
     return document
 
 
+def release_in_terminal(*words, typed):
+    """Return the exit code of a release on a pseudo-terminal, which must read exactly the `typed` lines."""
+    keyboard, terminal = pty.openpty()
+    os.write(keyboard, "".join(f"{line}\n" for line in typed).encode() + b"\x04")
+    with ThreadPoolExecutor(1) as pool, os.fdopen(keyboard, "rb", buffering=0) as screen:
+        pool.submit(screen.readall)  # or a full screen would block the command
+        with (
+            os.fdopen(terminal) as stdin,
+            os.fdopen(terminal, "w", closefd=False) as stdout,
+            redirect_stdout(stdout),
+        ):
+            with pytest.MonkeyPatch.context() as patch, pytest.raises(SystemExit) as ended:
+                patch.setattr("sys.stdin", stdin)
+                cli.main(["release", *words])
+            assert stdin.readline() == ""
+    return ended.value.code
+
+
 def image_on_main(world, id_="shop@athens"):
     mesh = open_mesh(world.bare, "main").mesh
     (image,) = {each.image for each in module_with_images(mesh, mesh.assignments[id_]).runs}
@@ -146,7 +170,26 @@ def test_failed_first_build_adds_no_registry(mesh):
     release("shop@athens", *WEB, f"--repo={mesh.mesh}", code=2)  # nobody confirms
     release("shop@athens", "--engine=podman", "--yes", code=1)
     release("postgres", *WEB, f"--repo={mesh.mesh}", code=2)
+    Path("Dockerfile").write_text(WITHOUT_PORT)
+    release("shop@athens", *WEB, "--yes", code=2)
     assert state(mesh) == before
+
+
+def test_first_release_asks_in_a_terminal(mesh, station):
+    Path("Dockerfile").write_text(WITHOUT_PORT)
+    before, words = state(mesh), ("shop", *WEB, f"--repo={mesh.mesh}")
+    assert release_in_terminal(*words, typed=["athens", "n"]) == 1 and state(mesh) == before
+
+    with_mistakes = ["athens", "y", "http", "", "up", "", "n"]
+    assert release_in_terminal(*words, typed=with_mistakes) == 1 and not station.tags("shop")
+    added = {each.module for each in open_mesh(mesh.bare, "main").mesh.assignments.values()}
+    assert added & {"registry", "shop"} == {"registry"}
+
+    assert release_in_terminal(*words, typed=["athens", "8000", "/up", ""]) == 0
+    assert read(MODULE, (mesh.mesh / MODULE).read_bytes())[0]["containers"]["web"]["http"] == "8000/up"
+    assert image_on_main(mesh).endswith(station.pushed_digest(image_on_main(mesh)))
+    edit_application("two")
+    assert release_in_terminal(*words, typed=[]) == 0
 
 
 def test_first_release_with_a_secret_continues_after_a_failed_push(mesh, tmp_path, monkeypatch):
@@ -161,6 +204,24 @@ def test_first_release_with_a_secret_continues_after_a_failed_push(mesh, tmp_pat
     history = git(mesh.bare, "log", "--patch", "main")
     assert "API_KEY" in history and "for-the-shop-only" not in history
     assert len(release(*words)["warnings"]) == 1
+
+    commit(write_mesh(Path.cwd(), {"key": "in-the-context"}))
+    assert len(release(*words[:-1], "--secret=env.API_KEY=key")["warnings"]) == 2
+
+
+def test_podman_finds_a_short_name_at_docker_hub(shop, station, tmp_path, monkeypatch):
+    settings = tmp_path / "registries.conf"
+    hub = (
+        f'[[registry]]\nprefix = "docker.io/library"\nlocation = "{station.bases.address}"\ninsecure = true\n'
+    )
+    hub += Path(os.environ["CONTAINERS_REGISTRIES_CONF"]).read_text()
+    monkeypatch.setenv("CONTAINERS_REGISTRIES_CONF", str(settings))
+    subprocess.run(["podman", "rmi", "--all", "--force"], check=True)
+    Path("Dockerfile").write_text("FROM base:1 AS web\nCOPY index.html /\n")
+    settings.write_text(f"unqualified-search-registries = []\n{hub}")
+    release("shop", *WEB, code=1)
+    settings.write_text(hub)
+    assert release("shop", *WEB)["image"] == image_on_main(shop)
 
 
 @pytest.mark.parametrize("engine", ["podman", "docker"])
@@ -238,17 +299,45 @@ def test_handwritten_module_is_pinned_and_added_with_the_operators_login(mesh, s
     assert not git(mesh.mesh, "status", "--short") and not open_mesh(mesh.mesh).assignments_of("registry")
 
 
-@pytest.fixture
-def forge(shop, tmp_path, monkeypatch):
+@contextmanager
+def mock_forge(world, tmp_path, monkeypatch):
     """GitHub's API for the mesh, whose git URL leads to its origin."""
     monkeypatch.setattr("tests.forge.mock_forges.TOKEN", "job-token")  # act takes it as an argument
-    release("shop", "--workflow=github", code=2)
     with running_mock("github") as mock:
         mock.add_repository("/repos/acme/mesh", {}, "pulls")
-        shop.edit("mesh.yaml", ["forge"], {"kind": "github", "url": f"{mock.url}/acme/mesh"})
-        shop.write(".github/requirements.txt", f"gitmesh @ {write_wheel(tmp_path).as_uri()}\n")
-        shop.commit_push()
+        mock.objects["/repos/acme/mesh/pulls"] = []
+        world.edit("mesh.yaml", ["forge"], {"kind": "github", "url": f"{mock.url}/acme/mesh"})
+        world.write(".github/requirements.txt", f"gitmesh @ {write_wheel(tmp_path).as_uri()}\n")
+        world.commit_push()
         yield mock
+
+
+@pytest.fixture
+def forge(shop, tmp_path, monkeypatch):
+    release("shop", "--workflow=github", code=2)
+    with mock_forge(shop, tmp_path, monkeypatch) as mock:
+        yield mock
+
+
+def test_pr_succeeds_only_with_an_open_pull_request(shop, forge, monkeypatch):
+    deployed = image_on_main(shop)
+    edit_application("two")
+    stranded = release("shop", *WEB, "--pr", code=75)["pull_request"]
+    assert stranded["problem"]
+    monkeypatch.setenv("GITMESH_FORGE_TOKEN", "job-token")
+    proposed = release("shop", *WEB, "--pr")["pull_request"]
+    assert (proposed["branch"], proposed["problem"], image_on_main(shop)) == (
+        stranded["branch"],
+        None,
+        deployed,
+    )
+
+
+def test_pr_for_the_registry_does_not_count_as_the_release(mesh, tmp_path, monkeypatch):
+    with mock_forge(mesh, tmp_path, monkeypatch):
+        monkeypatch.setenv("GITMESH_FORGE_TOKEN", "job-token")
+        waiting = release("shop@athens", *WEB, "--yes", "--pr", f"--repo={mesh.mesh}", code=75)
+    assert (waiting["image"], waiting["pull_request"]["problem"]) == (None, None)
 
 
 def test_workflow_opens_a_pull_request_without_ssh(shop, forge, station, tmp_path):
@@ -263,7 +352,6 @@ def test_workflow_opens_a_pull_request_without_ssh(shop, forge, station, tmp_pat
     revision, deployed = commit(Path.cwd()), image_on_main(shop)
     git(tmp_path, "clone", "-q", "--bare", "shop", "acme/shop.git")
     station.allow_push(b"for-ci")
-    forge.objects["/repos/acme/mesh/pulls"] = []
     (settings := tmp_path / "gitconfig").write_text(
         f'[url "{shop.origin}"]\ninsteadOf = {forge.url}/acme/mesh.git\n'
     )

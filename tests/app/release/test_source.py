@@ -1,5 +1,7 @@
 """The tag and the warnings that follow from a source directory, and the mesh that it remembers."""
 
+from pathlib import Path
+
 import pytest
 
 from gitmesh.app.errors import MeshNotFoundError, UsageError
@@ -78,3 +80,23 @@ def test_private_files_are_found_by_the_engines_rules(tmp_path, monkeypatch, fil
     monkeypatch.setattr("gitmesh.app.release.private_files.first_and_more", listed.extend)
     assert bool(private_file_warning(source_of(tmp_path), engine)) == bool(exposed)
     assert set(listed) == exposed
+
+
+@pytest.mark.parametrize(
+    ("file", "files", "exposed"),
+    [
+        ("shop/keys/api", {}, ["keys/api"]),
+        ("link", {}, ["keys/api"]),
+        ("outside", {}, []),
+        ("shop/keys/api", {"shop/.dockerignore": "keys"}, []),
+        ("shop/keys/api", {"shop/Dockerfile": "COPY public /srv"}, []),
+    ],
+)
+def test_secret_files_in_the_context_are_found(tmp_path, monkeypatch, file, files, exposed):
+    write_mesh(tmp_path, {"shop/Dockerfile": EVERYTHING, "shop/keys/api": "", "outside": "", **files})
+    (tmp_path / "link").symlink_to("shop/keys/api")
+    monkeypatch.chdir(tmp_path)
+    listed = []
+    monkeypatch.setattr("gitmesh.app.release.private_files.first_and_more", listed.extend)
+    private_file_warning(source_of(tmp_path / "shop"), "docker", [Path(file)])
+    assert listed == exposed
