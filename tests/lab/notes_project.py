@@ -61,18 +61,24 @@ def module_with_bucket() -> str:
     return text.replace("    env:\n", f"    env:\n{_BUCKET_SETTINGS}")
 
 
-def create_project(laptop: Machine) -> None:
-    """Publish the Python and Redis images, and write the project to ~/notes."""
+def redis_image() -> Image:
     require(Path("/usr/bin/redis-server").exists(), "redis-server is not installed")
-    redis = Image(
+    return Image(
         programs=("/usr/bin/redis-server",),
         folders={"data": 999},
         changes=("ENV PATH=/usr/bin", "WORKDIR /data"),
     )
-    push_image(laptop.enclosure, laptop.folder, _REDIS, redis)
+
+
+def python_image() -> AppImage:
     requirements = (*_FILES["requirements.txt"].split(), "alembic~=1.20.1", "minio~=7.2")
-    python = AppImage(conda=(f"python={_PYTHON}", "pip"), pypi=requirements)
-    pushed = push_image(laptop.enclosure, laptop.folder, "library/python", python)
+    return AppImage(conda=(f"python={_PYTHON}", "pip"), pypi=requirements)
+
+
+def create_project(laptop: Machine) -> None:
+    """Publish the Python and Redis images, and write the project to ~/notes."""
+    push_image(laptop.enclosure, laptop.folder, _REDIS, redis_image())
+    pushed = push_image(laptop.enclosure, laptop.folder, "library/python", python_image())
     laptop.run("podman", "pull", pushed, within=600)
     laptop.run("podman", "tag", pushed, BASE)
 

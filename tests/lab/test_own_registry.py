@@ -4,24 +4,19 @@ The servers can neither resolve the registry's name nor verify its certificate. 
 """
 
 import json
-import re
-import shutil
 
 import pytest
 
 from gitmesh.host.pull.image_check import STATE_FILE
-from tests.apps.images.registry import IMAGES
 from tests.apps.scenarios.registry import AGE_IMAGES
 from tests.lab.backup_site import CREDENTIAL, KEYS, RECOVER, STORAGE, serve_storage
 from tests.lab.image import Image
+from tests.lab.own_registry import HOST, offer_registry
 from tests.lab.quick_start import LAPTOP, SECOND, SERVER, password_in, run_on_laptop
-from tests.lab.registry import push_image
 from tests.lab.snapshots import started_mesh
-from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
-HOST, SPARE = "registry.example.org", "thebes"
-REGISTRY = IMAGES["docker.io/library/registry"]
+SPARE = "thebes"
 SHOP = f"""\
 module: shop
 requires:
@@ -48,18 +43,7 @@ def started_versions(machine):
 def booted(tmp_path_factory):
     with started_mesh(tmp_path_factory, spares=[SPARE]) as booted:
         serve_storage(booted)
-        home = booted[LAPTOP].home
-        bundled = PROJECT / "catalogue/modules/registry"
-        module = shutil.copytree(bundled, home / "registry") / "module.yaml"
-        images = {
-            "registry": push_image(booted.network.enclosure, home, "library/registry:3.1.2", REGISTRY),
-            "caddy": re.findall(r"image: (\S+)", (home / "modules/caddy/module.yaml").read_text())[0],
-        }
-        module.write_text(
-            re.sub(r"docker.io/library/(\w+)\S+", lambda found: images[found[1]], module.read_text())
-        )
-        booted[LAPTOP].run("mount", "--bind", "/root/registry", str(bundled))
-        run_on_laptop(booted, f"echo {booted.addresses[SERVER]} {HOST} >> /etc/hosts")
+        offer_registry(booted)
         yield booted
 
 
