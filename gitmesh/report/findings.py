@@ -14,11 +14,10 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.service_outcomes import ConfigResult
 from gitmesh.report.backups import backups_of
 from gitmesh.report.causes import Cause, subject_node
-from gitmesh.report.hint import Hint
 from gitmesh.report.incidents import DOWN, THREE_RUNS_SECONDS, UNWATCHED, AlertFinding
 from gitmesh.report.notices import is_expected
 from gitmesh.report.outcomes import node_running
-from gitmesh.report.overview import Overview, describe_cause, suggested_commands
+from gitmesh.report.overview import Overview, describe_cause, suggested_commands, without_commands
 from gitmesh.report.safe import safe
 from gitmesh.report.status import MeshStatus
 from gitmesh.report.watchlist import GIT, WatchedSite, Watchlist, sites_of
@@ -48,8 +47,6 @@ _RESUME_SECONDS = 30
 _FIRST_RESPONSE_SECONDS = 600
 """A new node or site takes several pulls to respond. Meanwhile, the reports may tell why it does not."""
 _SILENT, _OUTAGE, _REFUSED = "silent", "outage", "refused"
-_CLOSING_COMMAND = re.compile(r"; ([^;:]+): (gitmesh (?:restart|set) [\w@.= -]+)$")
-"""The purpose and the command at the end of a node's message. Commands that may lose data stay in context."""
 
 
 class SiteFailure(Struct, frozen=True):
@@ -223,28 +220,17 @@ def _reported_finding(cause: Cause, status: MeshStatus, watched: Watchlist) -> A
         may_explain = frozenset()
     # A wait has no commands, but it may lead the alert about a site that fails because of it.
     hints = suggested_commands(replace(condition, severity=Severity.FAILED), status)
-    problem, fixes = _split_off_commands(condition.message)
-    commands = (*fixes, *(suggested_commands(condition, status) or hints))
     return AlertFinding(
         subject=subject,
         kind=kind,
-        text=_describe_with_output(replace(cause, condition=replace(condition, message=problem))),
-        commands=tuple(map(str, commands)) or ("gitmesh status",),
+        text=_describe_with_output(without_commands(cause)),
+        commands=tuple(map(str, suggested_commands(condition, status) or hints)) or ("gitmesh status",),
         patience=_patience(condition),
         explains=frozenset(explains),
         may_explain=may_explain,
         is_reported=True,
         needs_git=kind == _SILENT or condition.severity is Severity.OVERDUE,
     )
-
-
-def _split_off_commands(message: str) -> tuple[str, list[Hint]]:
-    """Return a node's message without the commands that end it, and those commands."""
-    fixes: list[Hint] = []
-    while found := _CLOSING_COMMAND.search(message):
-        message = message[: found.start()]
-        fixes.insert(0, Hint(found[2], remark=found[1]))
-    return message, fixes
 
 
 def _describe_with_output(cause: Cause) -> str:

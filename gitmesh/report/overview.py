@@ -123,6 +123,8 @@ _MAX_NOTES = 20
 _EXAMPLES = 3
 _INDENT = " " * 9
 _EMBEDDED_COMMAND = re.compile(rf"{GUARDED.pattern}|{CONFIRM_DATA_PATTERN}")
+_CLOSING_COMMAND = re.compile(r"; ([^;:]+): (gitmesh (?:restart|set) [\w@.= -]+)$")
+"""The purpose and the command at the end of a node's message. Commands that may lose data stay in context."""
 
 
 class Overview(Struct, frozen=True, dict=True):
@@ -245,8 +247,26 @@ def describe_cause(cause: Cause, separator: str = "; ") -> str:
     return text
 
 
+def without_commands(cause: Cause) -> Cause:
+    """Return the cause without the commands that end its message, which `suggested_commands` returns."""
+    message, _ = _split_off_commands(cause.condition)
+    return replace(cause, condition=replace(cause.condition, message=message))
+
+
+def _split_off_commands(condition: Condition) -> tuple[str, list[Hint]]:
+    message, fixes = condition.message, list[Hint]()
+    while condition.severity.needs_attention and (found := _CLOSING_COMMAND.search(message)):
+        message = message[: found.start()]
+        fixes.insert(0, Hint(found[2], remark=found[1]))
+    return message, fixes
+
+
 def suggested_commands(condition: Condition, status: MeshStatus) -> list[Hint]:
     """Return the commands that may fix a condition, likeliest first. Ordinary waits have none."""
+    return [*_split_off_commands(condition)[1], *_commands_for_reason(condition, status)]
+
+
+def _commands_for_reason(condition: Condition, status: MeshStatus) -> list[Hint]:
     subject = condition.subject
     if condition.reason is Reason.ROLLOUT_STOPPED:
         return [hint for each in status.rollouts if each.module == subject for hint in each.hints]
@@ -308,7 +328,8 @@ def _affected_sites(cause: Cause, status: MeshStatus) -> list[str]:
 
 def _cause_lines(cause: Cause, status: MeshStatus, ssh: Ssh | None, screen: Screen) -> Iterator[str]:
     condition = cause.condition
-    text, *effects = describe_cause(replace(cause, condition=_escape_condition(condition)), "\n").split("\n")
+    escaped = replace(cause, condition=_escape_condition(without_commands(cause).condition))
+    text, *effects = describe_cause(escaped, "\n").split("\n")
     first, *ways = (
         with_ssh(each, subject_node(condition.subject), ssh) for each in _split_out_commands(text)
     )

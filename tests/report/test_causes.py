@@ -98,6 +98,17 @@ def test_every_view_shows_that_a_service_with_a_rejected_release_serves() -> Non
         assert APPS[0] in line and "no node" not in line
 
 
+def test_commands_that_end_a_message_are_the_first_suggestions() -> None:
+    fixes = ["gitmesh restart gitea@athens --stop-first", "gitmesh set gitea@athens database.connections=9"]
+    leak = failed(APPS[0], Reason.PROVIDER_REFUSED, f"is full; first close: {fixes[0]}; then: {fixes[1]}")
+    overview = build_overview(sparta=[leak])
+    lines = [each.strip().partition("  #")[0] for each in render(overview).splitlines()]
+    assert [each for each in lines if "gitea@athens" in each and "gitmesh " in each] == [
+        f"try: {each}" for each in (*fixes, "gitmesh logs gitea@athens")
+    ]
+    assert fixes[0] in describe_cause(overview.causes[0]), "`sync` and `--notify` print no suggestions"
+
+
 def test_full_server_is_the_only_cause_of_its_unhealthy_consumers() -> None:
     full = failed(DATABASE, Reason.PROVIDER_REFUSED)
     server = [full, Condition(DATABASE, Reason.AWAITS_BACKEND, "is not accepting requests")]

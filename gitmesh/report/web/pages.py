@@ -29,7 +29,7 @@ from gitmesh.report.hint import Hint
 from gitmesh.report.history import SHORT_COMMIT, HistoryEntry, with_outcomes
 from gitmesh.report.newer_images import image_notes
 from gitmesh.report.nodes import capacity_figures
-from gitmesh.report.overview import deploy_progress, describe_cause, suggested_commands
+from gitmesh.report.overview import deploy_progress, describe_cause, suggested_commands, without_commands
 from gitmesh.report.plan_values import ValueFilter
 from gitmesh.report.safe import safe
 from gitmesh.report.services import Service, group_by_environment, services_of
@@ -55,6 +55,7 @@ _FILTERS = (
     describe_losses,
     diagram_boxes,
     fold_causes,
+    without_commands,
     format_size,
     in_utc,
     join_with_and,
