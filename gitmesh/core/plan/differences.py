@@ -185,7 +185,12 @@ def _node_differences(old: Mesh, new: Mesh, renamed: Mapping[str, str]) -> Itera
     for name in differing_keys(before, new.nodes):
         if node := new.nodes.get(name):
             was = before.get(name) or Node(name, node.at, address="")
-            yield from _compare(Scope.NODE, name, *(_settings_facts(each, ("name",)) for each in (was, node)))
+            yield from _compare(Scope.NODE, name, _node_facts(was), _node_facts(node))
+
+
+def _node_facts(node: Node) -> list[Fact]:
+    """Return a node's settings, without the Unix time that repeats `pause.until`."""
+    return [each for each in _settings_facts(node, ("name",)) if each.key != "pause.ends"]
 
 
 def _definition_differences(old: Mesh, new: Mesh) -> Iterator[Difference]:

@@ -102,3 +102,8 @@ def test_plan_shows_the_new_value(section, key):
     value = edit.get("shows", edit["to"])
     value = value[-1] if isinstance(value, list) else value
     assert (value if isinstance(value, str) else json.dumps(value)) in json.dumps(visible, ensure_ascii=False)
+
+
+def test_a_pause_shows_its_end_only_as_written():
+    ((section, key),) = (each for each in EDITS if each[1] == "state.paused.until")
+    assert [each.new for each in plan_edit(section, key, EDITS[section, key]).differences] == ["2041-01-01"]
