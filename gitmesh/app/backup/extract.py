@@ -81,8 +81,7 @@ def open_extraction(
 ) -> AbstractContextManager[tuple[Extraction, Contents]]:
     """Start reading on the application's node, or the vault's if it was removed. Raises `CommandError`."""
     route = access.Route(on or access.HERE)
-    is_here = access.this_node(root) and repo is None and not access.in_a_clone()
-    if on is None and root == Path("/") and not is_here:
+    if on is None and root == Path("/") and not access.is_node_without_clone(root, repo):
         status = collect_status(repo, credentials)
         if removed := find_removed(status, request.name):
             name, node = removed.identity, removed.node

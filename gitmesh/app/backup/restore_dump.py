@@ -31,8 +31,7 @@ def locate_database(
     The second result is the database's service, if it is known to have release jobs on another node.
     """
     route, service = access.Route(on or access.HERE), None
-    is_here = access.this_node(root) and repo is None and not access.in_a_clone()
-    if on is None and root == Path("/") and not is_here:
+    if on is None and root == Path("/") and not access.is_node_without_clone(root, repo):
         from gitmesh.app.status.mesh_status import fetch_published
         from gitmesh.host.data.drivers.database import databases_of
 

@@ -41,7 +41,7 @@ def routes_for(
     name: str | None, on: str | None, root: Path, repo: Path | None, credentials: Path | None
 ) -> list[Route]:
     """Return the routes to the nodes that back up `name`. On a node outside a clone, that is this node."""
-    if on or root != Path("/") or (access.this_node(root) and repo is None and not access.in_a_clone()):
+    if on or root != Path("/") or access.is_node_without_clone(root, repo):
         return [Route(on or access.HERE)]
     from gitmesh.app.status.mesh_status import collect_status
 

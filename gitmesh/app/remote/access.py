@@ -74,7 +74,7 @@ class Target(Struct, frozen=True):
         """
         if on is not None or root != Path("/"):
             return cls(name, Route(on or HERE))
-        if "@" not in name and not (this_node(root) and repo is None and not in_a_clone()):
+        if "@" not in name and not is_node_without_clone(root, repo):
             from gitmesh.app.status.mesh_status import fetch_published
 
             deployed = fetch_published(repo, credentials).record.assignments
@@ -120,6 +120,11 @@ def this_node(root: Path) -> str:
         return read_installation(root).node
     except (NotEnrolledError, OSError):
         return ""
+
+
+def is_node_without_clone(root: Path, repo: Path | None) -> bool:
+    """Return whether this machine is a node and no clone is given, so that a command concerns only it."""
+    return bool(this_node(root)) and repo is None and not in_a_clone()
 
 
 def route_to(node: str, repo: Path | None) -> Route:

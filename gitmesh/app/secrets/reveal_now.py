@@ -8,7 +8,7 @@ from pathlib import Path
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.names import select_id
-from gitmesh.app.remote.access import HERE, Route, in_a_clone, node_errors, route_to, this_node
+from gitmesh.app.remote.access import HERE, Route, is_node_without_clone, node_errors, route_to
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.state import StateStore
 from gitmesh.trust.secret import Secret
@@ -19,7 +19,7 @@ from gitmesh.vault.sops import SopsEncryptError, SopsReadError
 def route_to_vault(on: str | None, root: Path, repo: Path | None, credentials: Path | None) -> Route:
     """Return the route to the host `on`, or else to the vault's node."""
     # On a node with no clone to locate the vault, assume that the vault is local.
-    if on is None and root == Path("/") and (repo or in_a_clone() or not this_node(root)):
+    if on is None and root == Path("/") and not is_node_without_clone(root, repo):
         from gitmesh.app.status.mesh_status import fetch_published
 
         return route_to(fetch_published(repo, credentials).head.trusted.root.roles.vault.node, repo)

@@ -102,7 +102,7 @@ def locate_database_server(
     """Return the database requirement that `name` selects, and the route to the node of its server."""
     if on is not None or root != Path("/"):
         return access.Target(name, access.Route(on or access.HERE))
-    if access.this_node(root) and repo is None and not access.in_a_clone():
+    if access.is_node_without_clone(root, repo):
         with access.node_errors("exec"):
             id_, provider = _select_database(name, [access.local_declaration(root)])
     else:

@@ -55,7 +55,7 @@ def locate_edge(
     """Return the service that `name` selects, and the route to the node of its edge."""
     if on is not None or root != Path("/"):
         return access.Target(name, access.Route(on or access.HERE))
-    if access.this_node(root) and repo is None and not access.in_a_clone():
+    if access.is_node_without_clone(root, repo):
         return access.Target(name, access.Route(access.HERE))
     from gitmesh.app.status.mesh_status import fetch_published
 

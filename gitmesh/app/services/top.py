@@ -105,8 +105,8 @@ def top_query(
     """
     if on not in (None, access.HERE):
         return TopQuery({on: partial(_read_over_ssh, access.Route(on))}, names, is_checked=False)
-    here = access.this_node(root)
-    if on is not None or root != Path("/") or (here and repo is None and not access.in_a_clone()):
+    if on is not None or root != Path("/") or access.is_node_without_clone(root, repo):
+        here = access.this_node(root)
         return TopQuery({here or "this machine": partial(_read_here, root)}, names, is_checked=False)
     from gitmesh.app.status.mesh_status import fetch_published
 
