@@ -41,7 +41,7 @@ _MESSAGE = re.compile(
 
 def error_excerpt(output: Iterable[str]) -> tuple[str, ...]:
     """Return the last lines of `output` in order, with error messages in place of stack traces."""
-    lines = [_GROUP_MARGIN.sub("", _COLOUR.sub("", each)).rstrip() for each in output]
+    lines = [_GROUP_MARGIN.sub("", without_colours(each)).rstrip() for each in output]
     lines = list(filter(None, lines))
     if not has_stack_trace(lines):
         return tuple(each.strip() for each in lines[-MAX_LINES:])
@@ -53,6 +53,10 @@ def error_excerpt(output: Iterable[str]) -> tuple[str, ...]:
         [*newest_first[:_LAST_LINES], *messages[:1], *messages[-1:], *messages, *newest_first]
     )
     return tuple(kept[index][0] for index in sorted(list(ranked)[:MAX_LINES]))
+
+
+def without_colours(line: str) -> str:
+    return _COLOUR.sub("", line)
 
 
 def error_line(excerpt: Sequence[str]) -> str:

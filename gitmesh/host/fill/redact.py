@@ -18,6 +18,7 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Condition
+from gitmesh.core.model.error_excerpt import without_colours
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.node.settings import OFF, read_settings
@@ -28,7 +29,6 @@ _MAX_LINE_LENGTH = 200
 """Lines are truncated after masking, so that truncation cannot make a secret unrecognisable."""
 _MIN_MASKED_LENGTH = 16
 """Shorter secrets may match ordinary words, so `without_secrets` does not mask them."""
-_COLOUR = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 _REQUEST = re.compile(r'(?<="request":) ?\{"remote_(?:ip|addr)".*')
 """A visitor's address, query and headers in Caddy's output. The error message precedes them."""
 _LABELLED_SECRET = re.compile(
@@ -81,7 +81,7 @@ def secret_masker(bundle: OpenedBundle | None) -> Callable[[str], str]:
 def redact_lines(lines: Iterable[str], secrets: Iterable[Secret]) -> tuple[str, ...]:
     """Return the lines with colours removed, secrets and requests masked, and length limited."""
     known = _encodings_longest_first(secrets)
-    plain = (_mask_all(_REQUEST.sub(MASK, _COLOUR.sub("", line)), known) for line in lines)
+    plain = (_mask_all(_REQUEST.sub(MASK, without_colours(line)), known) for line in lines)
     return tuple(
         _shorten_line(_RANDOM.sub(MASK, _URL_PASSWORD.sub(MASK, _LABELLED_SECRET.sub(rf"\1{MASK}", each))))
         for each in plain
