@@ -242,7 +242,10 @@ def _describe_skipped(node: LocalNode, update: FilledAssignment) -> str:
     change = f"the deployed change ({_version(update)})"
     if not was_rejected(node.state.run_histories().get(update.id), update):
         return f"{change} gets traffic only once it is healthy"
-    return f"{change} stays rejected; to retry it afterwards, run on {node.name}: gitmesh pull --retry"
+    return (
+        f"{change} stays rejected; to retry it afterwards, run on {node.name}: gitmesh pull --retry "
+        "(if it can never start beside the old container, deploy it with `update: stop-first` in its module)"
+    )
 
 
 def _describe_wait(id_: str, result: PullResult) -> str:

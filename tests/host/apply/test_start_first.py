@@ -538,6 +538,17 @@ def test_stop_first_applies_only_the_rollback_that_status_suggests(
         assert reasons(node.settle(4, deployed, now + 1, node.values)) == reasons(summary)
 
 
+def test_rejected_release_can_be_deployed_again_stop_first(node: SwitchingNode) -> None:
+    node.runtime.broken_slot = "web_b"
+    for now in (100, 160):
+        node.pull(2, now)
+    node.runtime.take()
+    summary = node.settle(3, version(2, "stop-first"), 170)
+    actions = node.runtime.take()
+    assert ID in summary.works and node.bundle() == "3-x"
+    assert actions.index("stop web_a") < actions.index("start web"), actions
+
+
 def test_restart_after_a_rejected_release_replaces_the_serving_containers(
     node: SwitchingNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
