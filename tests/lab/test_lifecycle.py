@@ -75,6 +75,9 @@ def test_a_killed_and_a_removed_container_come_back(house: LabMesh, site: Site) 
     site.comes_back("killed")
     house.lab[FIRST_NODE].run("podman", "rm", "--force", GITEA)
     site.comes_back("removed")
+    # A requested start resets the count. Otherwise, the later kill would be reported as a restart loop.
+    house.lab[FIRST_NODE].run("systemctl", "restart", GITEA)
+    site.comes_back("restarted")
 
 
 @pytest.mark.rule("E3")
