@@ -21,6 +21,8 @@ PAUSE_GUARD = "gitmesh-unpause.service"
 BACKUP_UNITS = ("gitmesh-backup.service", "gitmesh-backup-2.service", "gitmesh-backup-3.service")
 COUNTERS = f"{HOME}/trust/state.json"
 """The highest sequence number seen from each signer, which prevents rollback attacks."""
+UPGRADE_UNDO = f"{HOME}/upgrade.json"
+"""The record from which an interrupted manual upgrade is undone."""
 REPORT_REQUEST = "run/gitmesh/report-request"
 """An operator's request that the next pull report any blocked connections."""
 

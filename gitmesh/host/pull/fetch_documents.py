@@ -17,9 +17,10 @@ from gitmesh.host.node.installation import Installation
 from gitmesh.host.pull.glance import Remote
 from gitmesh.repo.git.objects import MalformedCommitError, read_files
 from gitmesh.repo.git.transport import Access, DamagedRepoError, RepoError, fetch
-from gitmesh.trust.documents import FRESH_REF, node_ref, shard_of, shard_ref
+from gitmesh.trust.documents import FRESH_REF, WHOLE_REF, node_ref, shard_of, shard_ref
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.errors import VerificationError
+from gitmesh.vault.paths import KEYS
 
 _BATCH_SIZE = 500
 """The number of refs per fetch, which the command line length limits."""
@@ -50,7 +51,10 @@ def fetch_documents(
     sealed = f"refs/gitmesh/sealed/{node}"
     found = FetchedDocuments()
     together = installation.origin == installation.mailbox
-    refs = _try_combined_fetch(cache, installation, [*controller_refs, sealed]) if together else None
+    for_vault = [WHOLE_REF] if (installation.root / KEYS / "sign").exists() else []  # saves it a connection
+    refs = (
+        _try_combined_fetch(cache, installation, [*controller_refs, sealed, *for_vault]) if together else None
+    )
     if refs is None:
         refs = fetch(cache, installation.origin, controller_refs, access=access, newest=True)
         if together:

@@ -87,12 +87,13 @@ class Glance(Struct, frozen=True):
             and self.since <= now < self.until
             and self.fitting == detect_runtime(root.path)
             and self.files == WatchedFiles.capture(root, self.files.folders, self.files.paths)
+            # Before the containers, because a new deploy is the change that somebody waits for.
+            and all(each.is_unchanged(root.path / CACHE) for each in self.remotes)
             and (self.snapshot is None or _containers_unchanged(self.runtime, self.snapshot))
             and not full_disks(root.path, self.disks)
             and (self.warnings is None or self.warnings.measured(now) == self.warnings)
             and ports_unchanged(self.neighbours)
             and (self.peers is None or _peers_connected(self.peers, now))
-            and all(each.is_unchanged(root.path / CACHE) for each in self.remotes)
         )
 
 

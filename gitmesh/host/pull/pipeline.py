@@ -16,7 +16,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.apply.history import forget_failures
 from gitmesh.host.data.journal import TRANSFERS
 from gitmesh.host.node.disks import DISK_FULL_ERRNOS
-from gitmesh.host.node.home import BACKUPS, HOME, apply_lock
+from gitmesh.host.node.home import BACKUPS, HOME, UPGRADE_UNDO, apply_lock
 from gitmesh.host.node.installation import Installation
 from gitmesh.host.node.isolation import confine_network
 from gitmesh.host.node.programs import ContainerError, has_systemd
@@ -28,6 +28,7 @@ from gitmesh.host.pull.extra_pulls import follow_up_delay, has_confirmed_to_own_
 from gitmesh.host.pull.follow_remotes import follow_remotes
 from gitmesh.host.pull.glance import GLANCE_FILE, save_glance
 from gitmesh.host.pull.local_node import LocalNode
+from gitmesh.host.pull.new_logins import confirm_new_logins
 from gitmesh.host.pull.next_glance import hub_snapshot, is_idle, next_glance, watched_files
 from gitmesh.host.pull.pull_result import BackupFindings, PullResult
 from gitmesh.host.pull.steps.admit import admit
@@ -38,7 +39,6 @@ from gitmesh.host.pull.steps.hold import hold
 from gitmesh.host.pull.steps.provide import provide
 from gitmesh.host.pull.steps.report import StepResults, report, report_full_disk
 from gitmesh.host.pull.steps.verify import VerifyResult, verify
-from gitmesh.host.pull.transfers.manual_upgrade import clean_up_upgrade
 from gitmesh.host.runtimes.foreign_containers import list_local_containers
 from gitmesh.host.runtimes.takeover import allow_takeover
 from gitmesh.vault.idle import IDLE_RUN, SETTLED_NODES
@@ -87,8 +87,11 @@ def _pull_locked(
     home = installed.root / HOME
     fsops.make_directory(home, 0o755)
     with apply_lock(home), confine_network(installed.root), RootDir(installed.root) as root:
-        with suppress(ContainerError):  # the next pull tries again
-            clean_up_upgrade(root)  # clean up an interrupted upgrade
+        if root.exists(UPGRADE_UNDO) or root.entries(TRANSFERS):
+            from gitmesh.host.pull.transfers.manual_upgrade import clean_up_upgrade  # lazy: rarely needed
+
+            with suppress(ContainerError):  # the next pull tries again
+                clean_up_upgrade(root)  # clean up an interrupted upgrade
         if retry:
             forget_failures(StateStore(root), now)
             forget_job_failures(root)
@@ -110,6 +113,11 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
 
     fetched = fetch(node, timed=timed)
     verified = verify(node, fetched)
+    if timed and (changes := confirm_new_logins(node, verified)):
+        earlier, fetched = verified.notes, fetch(node, timed=timed)
+        verified = verify(node, fetched)  # the vault now delivers the logins to their consumers
+        verified.notes.new[:0] = (*earlier.new, *changes)
+        verified.notes.remarks[:0] = (each for each in earlier.remarks if each not in verified.notes.remarks)
     work = None
     if verified.current is not None:
         filled = fill(node, verified.current)

@@ -116,7 +116,7 @@ PROVIDER = replace(
 @pytest.mark.parametrize(("runs", "down"), [((), [ID]), (("copy",), [ID]), (("db",), [])])
 def test_a_provider_is_down_while_its_own_server_does_not_run(runs, down):
     runtime = SimpleNamespace(starts_containers=True, runs=lambda _, name: name in runs)
-    assert list(provide._stopped_providers(replace(DECLARATION, assignments={ID: PROVIDER}), runtime)) == down
+    assert list(provide.stopped_providers(replace(DECLARATION, assignments={ID: PROVIDER}), runtime)) == down
 
 
 def test_second_writer_is_reported_for_a_paused_assignment():

@@ -86,9 +86,8 @@ def outgoing_documents(
     node = newest.slice.node
     if bundle is None:
         return {mailbox_ref("report", node): _report_content(newest, None, result)}
-    confirms = {secret: encode(each) for secret, each in provision_result.confirms.items()}
-    # A new vault cannot decrypt earlier confirmations, so a changed recipient resends them (C9).
-    to_vault: dict[str, Json] = {"to": newest.trusted.root.roles.vault.seal, "confirms": confirms}
+    confirms = provision_result.confirms
+    to_vault = confirms_content(newest, confirms)
     if bundle.held:
         to_vault["held"] = _seal_held_secrets(newest, bundle, provision_result, outbox)
     contents: dict[str, Json] = {mailbox_ref("confirms", node): to_vault if confirms or bundle.held else {}}
@@ -96,6 +95,12 @@ def outgoing_documents(
         contents[f"{mailbox_ref('answers', node)}/{to}"] = answers
     contents[mailbox_ref("report", node)] = _report_content(newest, bundle, result)
     return contents
+
+
+def confirms_content(newest: VerifiedBundle, confirms: Mapping[str, Confirm]) -> dict[str, Json]:
+    encoded = {secret: encode(each) for secret, each in confirms.items()}
+    # A new vault cannot decrypt earlier confirmations, so a changed recipient resends them (C9).
+    return {"to": newest.trusted.root.roles.vault.seal, "confirms": encoded}
 
 
 def _seal_held_secrets(

@@ -61,7 +61,7 @@ class Sender(Struct, frozen=True):
             if is_due(outbox.last_sent(ref), value, self.node.now, self.resend_at)
             and not self._can_wait(ref, value, outbox)
         }
-        if self._take_report_request():
+        if self._report_ref in contents and self._take_report_request():
             ref = self._report_ref
             due[ref] = SentDocument(self._next_seq(outbox.last_sent(ref)), self.node.now, contents[ref])
         if not due:

@@ -38,6 +38,7 @@ from gitmesh.trust.keys import raw_sealing_key
 from gitmesh.trust.seal import seal_issued
 from gitmesh.trust.secret import Secret
 from gitmesh.trust.shortcuts import load_shortcut, save_shortcut
+from gitmesh.trust.verify import VerifiedBundle
 
 
 class ProvideResult(Struct, frozen=True):
@@ -78,7 +79,7 @@ def provide(node: LocalNode, bundle: OpenedBundle, applied: ApplyStepResult) -> 
     provision_result.failed += granted.failed
     notes.new += [
         *granted.changes,
-        *_describe_new_confirms(bundle.declaration, provision_result.confirms, confirmed),
+        *describe_new_confirms(bundle.declaration, provision_result.confirms, confirmed),
     ]
     _purge_directories(node, bundle, applied, notes)
     return ProvideResult(provision_result, notes)
@@ -93,27 +94,20 @@ def _reconcile_consumers(
     """
     declaration, verified = with_running_edge(node, bundle.declaration), bundle.verified
     running, enter = applied.summary.running, applied.runtime.enter
-
-    def to_vault(secret: str, value: Secret) -> str:
-        vault = raw_sealing_key(verified.trusted.root.roles.vault.seal)
-        return seal_issued(
-            value, verified.mesh, node.name, epoch=verified.slice.epoch, secret=secret, vault=vault
-        )
-
     known = node.state.served()
     served = replace(known, consumers=with_new_consumers(declaration, running, known.consumers))
     node.state.save_served(served)
     checked = load_shortcut(node.root.path / CHECKED_CONSUMERS, set[str]) or set()
     before = replace(before, served=served.consumers, checked=checked)
     urgent = {secret for secret, each in verified.slice.secrets.items() if each.cut_off is not None}
-    down, root = set(_stopped_providers(declaration, applied.runtime)), node.root.path
+    down, root = set(stopped_providers(declaration, applied.runtime)), node.root.path
     down |= applied.summary.stopped
     provision_result = provision.provide(
         declaration,
         running,
         bundle.applying,
         before=before,
-        to_vault=to_vault,
+        to_vault=partial(seal_to_vault, verified),
         enter=enter,
         now=node.now,
         urgent=urgent,
@@ -136,7 +130,12 @@ def _reconcile_consumers(
     return provision_result
 
 
-def _stopped_providers(declaration: Declaration, runtime: Runtime) -> Iterator[str]:
+def seal_to_vault(verified: VerifiedBundle, secret: str, value: Secret) -> str:
+    vault, own = raw_sealing_key(verified.trusted.root.roles.vault.seal), verified.slice
+    return seal_issued(value, verified.mesh, own.node, epoch=own.epoch, secret=secret, vault=vault)
+
+
+def stopped_providers(declaration: Declaration, runtime: Runtime) -> Iterator[str]:
     """Yield the providers whose server is not running.
 
     Another program on their port, such as the old server before a takeover, must not receive a mesh password
@@ -148,7 +147,7 @@ def _stopped_providers(declaration: Declaration, runtime: Runtime) -> Iterator[s
                 yield id_
 
 
-def _describe_new_confirms(
+def describe_new_confirms(
     declaration: Declaration, confirms: Mapping[str, Confirm], before: Mapping[str, Confirm]
 ) -> list[str]:
     checks = (check for spec in declaration.assignments.values() for check in spec.checks.values())

@@ -38,7 +38,7 @@ from gitmesh.host.data.journal import remove_journal
 from gitmesh.host.data.observe import is_awaited
 from gitmesh.host.data.store import expected_in
 from gitmesh.host.fill.result import FilledAssignment, assign_command
-from gitmesh.host.node.home import HOME, DamagedStateError
+from gitmesh.host.node.home import HOME, UPGRADE_UNDO, DamagedStateError
 from gitmesh.host.node.installation import Installation
 from gitmesh.host.node.markers import MARKER, NEXT_PLACE, folder_of, holds_anything, marker_in
 from gitmesh.host.node.pause import active_pause, paused_assignments
@@ -58,7 +58,6 @@ from gitmesh.host.runtimes.postgres_upgrade import (
 )
 from gitmesh.host.runtimes.units import MeshOwner
 
-_UNDO = f"{HOME}/upgrade.json"
 _TEMPORARY_ID = "upgrade"
 """The assignment id in the temporary servers' file paths. Real ids contain `@`, so it cannot collide."""
 
@@ -129,14 +128,14 @@ def clean_up_upgrade(root: RootDir) -> None:
 
 
 def _undo_upgrade(root: RootDir) -> None:
-    blob = root.read_if_there(_UNDO)
+    blob = root.read_if_there(UPGRADE_UNDO)
     if blob is None:
         return
     try:
         undo = codec.decode(_Undo, json.loads(blob))
     except (ValueError, codec.DecodeError):
         raise DamagedStateError(
-            root.shown(_UNDO), "is damaged", "remove the file and reboot the machine"
+            root.shown(UPGRADE_UNDO), "is damaged", "remove the file and reboot the machine"
         ) from None
     remove_servers(root, _TEMPORARY_ID)
     if not root.exists(f"{undo.location}/{MARKER}"):
@@ -146,7 +145,7 @@ def _undo_upgrade(root: RootDir) -> None:
             with suppress(ContainerError):  # systemd keeps retrying, and status shows the error
                 systemctl("start", unit)
                 manual_changes.record_start(root, unit)
-    root.remove(_UNDO)
+    root.remove(UPGRADE_UNDO)
 
 
 # --- Preflight checks ---
@@ -272,7 +271,7 @@ class _ManualUpgrade(Struct, frozen=True):
     def _start_and_check(self, unit: str) -> list[str]:
         servers, ran = self.servers, unit_state(unit)
         undo = _Undo(servers.new.location, () if ran in ("inactive", "failed") else (unit,))
-        self.root.write(_UNDO, json.dumps(codec.encode(undo)).encode())
+        self.root.write(UPGRADE_UNDO, json.dumps(codec.encode(undo)).encode())
         self.progress(f"starting the new server in isolation on {self.inbox()}")
         servers.start_new()
         if ran == "active":
