@@ -1,7 +1,7 @@
 """Health checks of containers, and the health of assignments over time (E4, G6, G11).
 
-A pull never waits for health. It takes one sample and combines it with earlier results, so a new deploy is
-never blocked by a pull that is still busy with an old one.
+A pull does not wait for a health timeout. It takes one sample and combines it with earlier results, so a new
+deploy is never blocked by a pull that is still busy with an old one.
 """
 
 from __future__ import annotations

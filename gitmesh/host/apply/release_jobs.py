@@ -6,7 +6,6 @@ the providers are up, `advance` runs the jobs. After the last one, the node choo
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 
@@ -33,6 +32,7 @@ from gitmesh.host.apply.summary import still_on_version
 from gitmesh.host.apply.versions import ChosenVersions, EarlierLookup, can_roll_back
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.data_lock import is_being_dumped
+from gitmesh.host.node.polling import BriefWait
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.release_ledger import (
     LEDGERS,
@@ -74,7 +74,8 @@ class ReleaseJobs:
         self._serving: dict[str, FilledAssignment | None] = {}
         """The version that serves in place of each waiting one, if it is known."""
         self._mounted: set[str] = set()
-        self._deadline = 0.0
+        self._wait: BriefWait | None = None
+        """The wait for the jobs that this pull started."""
         self.conditions: dict[str, Condition] = {}
         self.with_old_secrets: set[str] = set()
         """The assignments whose running job may still use a password that is being rotated."""
@@ -224,9 +225,8 @@ class ReleaseJobs:
                 if version.id not in self.conditions:
                     released.add(version.id)
             active = [each for each in active if load_ledger(self._root, each.id).running]
-            if released or not active or time.monotonic() >= self._deadline:
+            if released or not active or not (self._wait and self._wait.pause()):
                 return released
-            time.sleep(0.25)
 
     def _step(self, version: FilledAssignment, unavailable: Collection[str]) -> None:
         """Start the version's next job if possible. It has a condition afterwards unless it may update."""
@@ -272,7 +272,7 @@ class ReleaseJobs:
         self._runner.remove(attempt)  # a killed pull may have left an earlier result
         save_ledger(self._root, version.id, ledger)
         self._runner.start(version, attempt, isolated(job, self._mounted))
-        self._deadline = self._deadline or time.monotonic() + _WAIT_SECONDS
+        self._wait = self._wait or BriefWait(_WAIT_SECONDS)
 
     def _collect(
         self, ledger: ReleaseLedger, version: FilledAssignment | None, *, must_end: bool = False

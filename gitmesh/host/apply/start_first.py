@@ -1,7 +1,8 @@
 """Replace an assignment's start-first containers while the old ones keep serving.
 
 A *candidate* starts in the free slot. Once all candidates are healthy, traffic switches to them, and the old
-containers *drain* and stop. No step waits: each is recorded before it acts, and the next pull continues.
+containers *drain* and stop. Each step is recorded before it acts and waits only briefly. If that is not
+enough, the next pull continues.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import APPLYING, AppliedAssignment, Candidate, Drain, StateStore
 from gitmesh.host.runtimes.base import Runtime, RuntimeFile, container_files
 from gitmesh.host.runtimes.slots import declared_name, files_of_slot, in_slots, other_slot
-from gitmesh.host.runtimes.units import start_dependencies
+from gitmesh.host.runtimes.units import is_resource_unit, start_dependencies
 
 
 class CandidateError(Exception):
@@ -195,9 +196,12 @@ class Replacement:
         return {**self.record.slots, **{declared_name(each): each for each in candidates}}
 
     def _shared_files(self, filled: FilledAssignment, *, scripts: bool) -> dict[str, RuntimeFile]:
-        """Return either the switch scripts, or the other files that belong to no single container."""
-        items = self._runtime.items(filled).items()
-        return {path: item for path, item in items if not item.unit and item.applied == scripts}
+        """Return either the switch scripts, or the other files that belong to no single container.
+
+        The units of networks and volumes already exist, and writing them again would cost a reload.
+        """
+        shared = ((path, item) for path, item in self._runtime.items(filled).items() if not item.unit)
+        return {path: item for path, item in shared if item.applied == scripts and not is_resource_unit(path)}
 
     def _write(self, items: Mapping[str, RuntimeFile]) -> None:
         marks = {path: item.mark for path, item in items.items()}

@@ -9,6 +9,8 @@ import time
 from collections.abc import Collection, Sequence
 from typing import Protocol
 
+from gitmesh.host.node.polling import poll_interval
+
 JOB_WAIT_SECONDS = 30
 """The idle time that a pull spends on the jobs of one group. Most finish in time for their containers to
 start in the same pull."""
@@ -37,7 +39,7 @@ def start_in_rounds(assignments: Sequence[Startable]) -> None:
             if each.to_start:
                 waiting.append(each)
         if waiting and before == sum(len(each.to_start) for each in waiting):
-            time.sleep(0.25)
+            time.sleep(poll_interval(JOB_WAIT_SECONDS - seconds_left))
             seconds_left -= time.monotonic() - began
     for each in waiting:
         each.start(patient=False)

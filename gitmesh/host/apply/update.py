@@ -1,8 +1,8 @@
 """Update the node from any state to the chosen versions (E2).
 
 An update is one sequence: prepare, start, check, switch, drain, stop. A start-first container goes through
-it in that order, over several pulls. Any other container is stopped just before its successor starts, once
-its assignment has switched, and `converge` checks it afterwards.
+it in that order, over several pulls if it is slow. Any other container is stopped just before its successor
+starts, once its assignment has switched, and `converge` checks it afterwards.
 
 A failed item does not block other items (G9). An assignment that is not ready stays unchanged.
 """
@@ -71,6 +71,7 @@ def apply(
         run.start_candidates(
             clock(), was_rejected=was_rejected(history, run.declared), has_failed=has_failed(history)
         )
+    for run in runs:  # all candidates start before the first is waited for
         run.check_candidates(clock(), made_from[run.id], has_providers)
         run.switch(clock())
     results = _replace_in_place(root, runtime, filled, runs, now=now, made_from=made_from, booted=booted)

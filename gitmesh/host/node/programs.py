@@ -51,6 +51,12 @@ def systemctl(*arguments: str, missing_is_fine: bool = False) -> str:
     return done.stdout
 
 
+def loads_on_demand(unit: str) -> bool:
+    """Return whether systemd has read a new unit's file without a reload. Raises `ContainerError`."""
+    shown = systemctl("show", "--property=LoadState,NeedDaemonReload", unit)
+    return set(shown.split()) == {"LoadState=loaded", "NeedDaemonReload=no"}
+
+
 def stop_container(unit: str) -> None:
     """Stop a container's unit after any start in progress has finished. Raises `ContainerError`."""
     await_start(unit)

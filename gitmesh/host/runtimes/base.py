@@ -143,13 +143,13 @@ class Runtime(Protocol):
         """Start a slot that receives no traffic yet. `candidate_health` reports a failure."""
 
     def candidate_health(self, filled: FilledAssignment, slot: str) -> Health:
-        """Check such a slot once. An unhealthy result includes its latest output."""
+        """Check such a slot, briefly waiting for a new one. An unhealthy result has its latest output."""
 
     def switch(self, assignment: str, slot: str) -> None:
         """Atomically send all new connections to the running `slot`, whose `items` are written."""
 
     def has_connections(self, assignment: str, slot: str) -> bool:
-        """Return whether a client is still connected to the slot."""
+        """Return whether a client is still connected to the slot, briefly waiting after a switch."""
 
     def restart(self, filled: FilledAssignment, container: str) -> None:
         """Stop and recreate the container in one operation that cannot be left half done."""

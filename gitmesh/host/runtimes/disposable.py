@@ -22,7 +22,8 @@ from gitmesh.host.node.markers import expectations
 from gitmesh.host.node.programs import DISPOSABLE_LABEL, ContainerError, last_line, podman, run
 from gitmesh.host.runtimes import start_guard, subnets
 from gitmesh.host.runtimes.base import FILES, SECRETS, container_files, hosts_path, text_file
-from gitmesh.host.runtimes.guard.install import load_guard
+from gitmesh.host.runtimes.guard.install import is_guard_loaded, load_guard
+from gitmesh.host.runtimes.guard.script import BRIDGES
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.podman import hosts_text
 from gitmesh.host.runtimes.run_options import build_run_options
@@ -84,6 +85,8 @@ def _check_directories(owner: MeshOwner, filled: FilledAssignment, name: str) ->
 def ensure_network(root: RootDir, owner: MeshOwner, declaration: Declaration, assignment: str) -> None:
     """Create the network of a stopped service, which reuses it when it resumes."""
     network, labels = owner.unit(assignment), [f"--{key}={value}" for key, value in owner.labels(assignment)]
+    if _is_guarded(root, network):
+        return
     if not _network_exists(network):
         run("sh", "-c", forget_addresses_command(network))
         subnets.create_network(network, labels, declaration.hosts.values())  # only if subnets could clash
@@ -94,6 +97,13 @@ def ensure_network(root: RootDir, owner: MeshOwner, declaration: Declaration, as
         load_guard(root)
     elif root.exists(GUARD_SCRIPT):
         run("sh", f"/{GUARD_SCRIPT}")
+
+
+def _is_guarded(root: RootDir, network: str) -> bool:
+    """Return whether the network exists, and the loaded rules name its current bridge."""
+    bridge = run("podman", "network", "inspect", "--format={{.NetworkInterface}}", network).stdout.strip()
+    known = (root.read_if_there(BRIDGES) or b"").decode().splitlines()
+    return f"{network} {bridge}" in known and is_guard_loaded(root)
 
 
 def _network_exists(network: str) -> bool:

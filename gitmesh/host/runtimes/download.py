@@ -12,6 +12,7 @@ import time
 
 from gitmesh.core.model.condition import Reason
 from gitmesh.fsops import RootDir
+from gitmesh.host.node.polling import BriefWait
 from gitmesh.host.node.programs import ContainerError, last_line, run, systemctl, unit_state
 from gitmesh.host.runtimes.units import PODMAN, description_lines
 
@@ -36,8 +37,9 @@ def download(root: RootDir, image: str, login: bytes, deadline: float, *, plain_
         _record_failure(root, unit, file_prefix)
     if unit_state(unit) != "activating":
         _start_download(root, unit, file_prefix, image, login, plain_http=plain_http)
-        while unit_state(unit) == "activating" and time.monotonic() < deadline:
-            time.sleep(0.25)
+        wait = BriefWait(deadline - time.monotonic())
+        while unit_state(unit) == "activating" and wait.pause():
+            pass
     state = unit_state(unit)
     if state == "failed":
         _record_failure(root, unit, file_prefix)

@@ -14,7 +14,7 @@ from gitmesh.core.model.frozen_text import LEFT_UNIT_HEADER
 from gitmesh.core.model.schedule import seconds
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.man_page import install_manual
-from gitmesh.host.node.programs import run, systemctl
+from gitmesh.host.node.programs import loads_on_demand, run, systemctl
 from gitmesh.host.runtimes import (
     boot_secrets,
     init_job_rerun,
@@ -31,16 +31,19 @@ from gitmesh.host.runtimes.units import (
     BOOT_DROP_INS,
     BOOT_SERVICE,
     ETC_UNITS,
+    FIREWALL_SERVICE,
     QUADLETS,
     UNITS,
     MeshOwner,
     description_lines,
+    guard_drop_in,
     is_managed_unit,
 )
 
 _LOADED_MARKS_FILE = "run/gitmesh/units.json"
-"""The change marks of the units that systemd last loaded. A reboot clears them and loads all units."""
+"""The change marks of the units that systemd has loaded. A reboot clears them and loads all units."""
 _RESOURCE_SERVICE = re.compile(r"(.+)-(network|volume)\.service")
+_PLAIN_SERVICE = re.compile(rf"{UNITS}/[^/]+\.service")
 _QUADLET_SERVICE_NAMES = {
     "container": "{}.service",
     "network": "{}-network.service",
@@ -186,7 +189,7 @@ class InstalledUnits:
         return None
 
     def reload_units(self, declared_images: Mapping[str, Collection[str]]) -> None:
-        """Install the boot unit and scripts, reload systemd if a unit file changed, and start timers.
+        """Install the boot unit and scripts, make systemd read changed unit files, and start timers.
 
         Removed units are stopped, and their networks and volumes are deleted. Images that no unit names
         expire, except `declared_images`, which maps images to their users.
@@ -210,10 +213,11 @@ class InstalledUnits:
         before, marks = self._load_marks(), dict(self._current_marks())
         units = {unit_name_of_file(path) for path in marks} - {""}
         if removed_legacy or before != marks:
-            self._reload_and_prune(before or {}, units)
-            needed = {**dict.fromkeys(self._images_in(marks), ()), **declared_images}
-            remove_unused_images(self._root, needed, int(time.time()))
-            job_results.prune_results(self._root, units)
+            if removed_legacy or before is None or _needs_reload(before, marks):
+                self._reload_and_prune(before or {}, units)
+                needed = {**dict.fromkeys(self._images_in(marks), ()), **declared_images}
+                remove_unused_images(self._root, needed, int(time.time()))
+                job_results.prune_results(self._root, units)
             self._root.write(_LOADED_MARKS_FILE, json.dumps(marks, sort_keys=True).encode())
             self.clear_cache()
         timers = sorted(each for each in units if each.endswith(".timer") and self.is_timer_broken(each))
@@ -255,14 +259,29 @@ class InstalledUnits:
         return marks if isinstance(marks, dict) else None
 
     def _current_marks(self) -> Iterator[tuple[str, list[int]]]:
-        """Yield (path, [inode, mtime]) for the mesh's unit files and the shared boot unit."""
-        for path in (
-            f"{ETC_UNITS}/{BOOT_SERVICE}",
-            *unit_files(self._root, self._owner.mesh, self._owner.name),
-        ):
+        """Yield (path, [inode, mtime]) for the mesh's unit files, the guard's drop-ins and the boot unit."""
+        paths = list(unit_files(self._root, self._owner.mesh, self._owner.name))
+        guarded = (FIREWALL_SERVICE, *filter(None, map(unit_name_of_file, paths)))
+        for path in (f"{ETC_UNITS}/{BOOT_SERVICE}", *paths, *map(guard_drop_in, guarded)):
             info = self._root.stat(path)
             if info is not None and stat.S_ISREG(info.st_mode):
                 yield path, [info.st_ino, info.st_mtime_ns]
+
+
+def _needs_reload(before: Mapping[str, list[int]], marks: Mapping[str, list[int]]) -> bool:
+    """Return False for the two changes of a start-first update that are not worth delaying it for a reload.
+
+    systemd reads the new slot's service on demand, unless Quadlet must generate it. The list of units to
+    start at boot changes with the switch, and is reloaded when the old slot is removed.
+    """
+    if before.keys() - marks.keys():
+        return True
+    changed = [path for path, mark in marks.items() if before.get(path) != mark]
+    if all(path in before and path.startswith(f"{BOOT_DROP_INS}/") for path in changed):
+        return False
+    if all(path not in before and _PLAIN_SERVICE.fullmatch(path) for path in changed):
+        return not all(loads_on_demand(unit_name_of_file(path)) for path in changed)
+    return True
 
 
 def unit_files(root: RootDir, mesh: str = "", name: str = "") -> Iterator[str]:

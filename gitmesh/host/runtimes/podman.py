@@ -27,6 +27,7 @@ from gitmesh.host.fill.result import FilledAssignment, FilledContainer
 from gitmesh.host.node.installation import known_origin
 from gitmesh.host.node.ipv6 import CONNECT_SCRIPT
 from gitmesh.host.node.markers import expectations
+from gitmesh.host.node.polling import BriefWait
 from gitmesh.host.node.port_probe import PortProbe
 from gitmesh.host.node.programs import ContainerError, await_start, podman, run, stop_container, systemctl
 from gitmesh.host.runtimes import manual_changes, mounts, podman_state, subnets, traffic_switch
@@ -47,7 +48,7 @@ from gitmesh.host.runtimes.dns import DnsFailure, Lookup, failed_lookups
 from gitmesh.host.runtimes.download import IMAGE_WAIT_SECONDS
 from gitmesh.host.runtimes.forced_stops import kill_notes, recording_kill
 from gitmesh.host.runtimes.foreign_containers import ForeignContainers, refuse_second_writer, second_writers
-from gitmesh.host.runtimes.guard.install import load_guard
+from gitmesh.host.runtimes.guard.install import is_guard_loaded, load_guard
 from gitmesh.host.runtimes.guard.port_rules import is_protected
 from gitmesh.host.runtimes.health_prober import HealthProber
 from gitmesh.host.runtimes.images import declared_images, fetch_image, image_environment, image_exists
@@ -68,6 +69,7 @@ from gitmesh.host.runtimes.port_forwarding import firewall_drops, forwarded_port
 from gitmesh.host.runtimes.restart_log import read_restarts
 from gitmesh.host.runtimes.run_options import has_mesh_hosts, single_files
 from gitmesh.host.runtimes.signals import send_signal
+from gitmesh.host.runtimes.slots import other_slot
 from gitmesh.host.runtimes.units import (
     BOOT_DROP_INS,
     PODMAN,
@@ -88,6 +90,9 @@ _RECONNECT_FAILED = "run/gitmesh/reconnected"
 """The podman IDs of containers that stayed unreachable after a network reload."""
 _DEPENDENCY_WAIT_SECONDS = 60
 """How long a pull waits for a container listed in `after` to become healthy."""
+CANDIDATE_WAIT_SECONDS, DRAIN_WAIT_SECONDS = 5, 3
+"""How long a pull waits in total for the slots that it started or replaced. The edge keeps a connection for
+up to two seconds. Longer waits are left to the follow-up pulls, so that they block nothing."""
 
 
 class PodmanRuntime:
@@ -113,6 +118,11 @@ class PodmanRuntime:
         self._is_guarded = False
         self._image_deadline = 0.0
         self._job_images: set[str] = set()
+        self._image_environments: dict[str, Mapping[str, str]] = {}
+        self._candidate_wait = BriefWait(CANDIDATE_WAIT_SECONDS)
+        self._drain_wait = BriefWait(DRAIN_WAIT_SECONDS)
+        self._started_slots: set[tuple[str, str]] = set()
+        self._replaced_slots: set[tuple[str, str]] = set()
         self._foreign_containers = ForeignContainers(root, declaration.mesh)
         self._health_deadlines: dict[tuple[str, str], float] = {}
         """The end of the wait for a dependency's health, by assignment and container."""
@@ -177,18 +187,28 @@ class PodmanRuntime:
         if filled.containers[container].spec.starts_first:
             traffic_switch.require_nft()
         self._require_guard(filled)
-        image = filled.containers[container].spec.image
-        self._fetch_image(image)
+        variables = self._fetch_environment(filled.containers[container].spec.image)
         self.fetch_for_jobs(filled)
-        check_data_versions(self._root, filled, container, image_environment(image))
+        check_data_versions(self._root, filled, container, variables)
         if not self._installed_unit(filled.id, container):
             self._foreign_containers.check(filled, container)
+
+    def _fetch_environment(self, image: str) -> Mapping[str, str]:
+        """Return the environment variables of an image, which is downloaded if it is missing."""
+        if image not in self._image_environments:
+            try:
+                self._image_environments[image] = image_environment(image)
+            except ContainerError:
+                self._fetch_image(image)
+                self._image_environments[image] = image_environment(image)
+        return self._image_environments[image]
 
     def _require_guard(self, filled: FilledAssignment) -> None:
         """Fail before a running container stops, if the rules that its successor needs do not load."""
         needs_rules = self._declaration.isolation is Isolation.ENFORCE or is_protected(filled.spec)
         if needs_rules and not self._is_guarded:
-            load_guard(self._root)
+            if not is_guard_loaded(self._root):
+                load_guard(self._root)
             self._is_guarded = True
 
     def fetch_for_jobs(self, filled: FilledAssignment) -> None:
@@ -355,8 +375,20 @@ class PodmanRuntime:
         """Start the slot's service without waiting for other containers to become healthy."""
         with suppress(ContainerError):  # systemd retries, and the health check reports the cause
             self._start_or_restart("start", filled, slot)
+            self._started_slots.add((filled.id, slot))
 
     def candidate_health(self, filled: FilledAssignment, slot: str) -> Health:
+        """Check the slot. If this runtime started it, repeat that briefly until it is healthy or exits."""
+        while not (health := self._check_candidate(filled, slot)).works:
+            instance = self._containers.find_running(filled.id, slot)
+            if not (instance and (filled.id, slot) in self._started_slots and self._candidate_wait.pause()):
+                lines = health.lines or self.running_lines(filled, slot)
+                return replace(health, lines=lines)
+            if not mounts.has_mounts(instance.pid):
+                self._clear_cache()
+        return health
+
+    def _check_candidate(self, filled: FilledAssignment, slot: str) -> Health:
         """Check the slot at its own address, and trigger a check that podman runs."""
         instance = self._containers.find_running(filled.id, slot)
         if instance is not None and instance.tried:
@@ -365,18 +397,20 @@ class PodmanRuntime:
         health = self.health(filled, slot)
         if health.reason is Reason.PORT_BLOCKED:  # the published ports still lead to the other slot
             return Health(HealthState.HEALTHY)
-        if health.works or health.lines:
-            return health
-        return replace(health, lines=self.running_lines(filled, slot))
+        return health
 
     def switch(self, assignment: str, slot: str) -> None:
         """Point the container's ports and virtual address at `slot`."""
         traffic_switch.load_rules(assignment, slot, self._owner.unit(assignment, slot))
+        self._replaced_slots.add((assignment, other_slot(slot)))
 
     def has_connections(self, assignment: str, slot: str) -> bool:
-        """Return whether the slot has an inbound TCP connection."""
+        """Return whether the slot has an inbound TCP connection. After a switch, wait briefly for none."""
         instance = self._containers.find_running(assignment, slot)
-        return instance is not None and traffic_switch.has_inbound_connections(instance.pid)
+        while instance is not None and traffic_switch.has_inbound_connections(instance.pid):
+            if (assignment, slot) not in self._replaced_slots or not self._drain_wait.pause():
+                return True
+        return False
 
     def restart(self, filled: FilledAssignment, container: str) -> None:
         """Wait for any start in progress, then restart the service, which reruns its init jobs."""
@@ -483,7 +517,7 @@ class PodmanRuntime:
         instance = self._containers.find_running(filled.id, container)
         if instance is None:
             return ""
-        switched = self._restore_switch(filled, instance)
+        switched = "" if self._is_switched(filled, instance) else self._restore_switch(filled, instance)
         if not filled.containers[container].spec.needs_ipv6 or receives_ipv6(instance.pid):
             return self._reload_networks(filled, instance) or switched
         # Disconnect first: if the machine has lost IPv6, a reload would fail for both networks.
@@ -495,6 +529,16 @@ class PodmanRuntime:
             run(f"/{CONNECT_SCRIPT}", network, instance.name)
         self._restore_switch(filled, instance)
         return restored or ("the IPv6 network" if receives_ipv6(instance.pid) else "")
+
+    def _is_switched(self, filled: FilledAssignment, instance: PodmanContainer) -> bool:
+        """Return whether a start-first container has its rules, and its ports reach it."""
+        slot, spec = instance.container, filled.containers[instance.container].spec
+        if not spec.starts_first:
+            return False
+        address = self._containers.details().get(instance.id, ContainerDetails()).address
+        network = self._owner.unit(filled.id)
+        is_loaded = traffic_switch.are_rules_loaded(self._root, filled.id, network, slot, address)
+        return is_loaded and not self._prober.blocked_ports(spec, instance)
 
     def _restore_switch(self, filled: FilledAssignment, instance: PodmanContainer) -> str:
         """Reload the rules of a start-first container. Return their name if they had changed, or ""."""

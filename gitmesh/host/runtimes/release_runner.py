@@ -13,7 +13,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
 from gitmesh.host.node.home import HOME
 from gitmesh.host.node.markers import expectations
-from gitmesh.host.node.programs import run, systemctl, unit_state
+from gitmesh.host.node.programs import loads_on_demand, run, systemctl, unit_state
 from gitmesh.host.node.release_ledger import JobAttempt
 from gitmesh.host.runtimes.disposable import ensure_network, remove_files, write_files
 from gitmesh.host.runtimes.job_results import TIMEOUT
@@ -71,7 +71,8 @@ class SystemdReleaseRunner:
             self._owner, version.id, attempt.job, container, f"/{_SUCCEEDED}/{service}"
         )
         self._root.write(f"{_UNITS}/{service}", text.encode(), 0o600)
-        systemctl("daemon-reload")
+        if not loads_on_demand(service):
+            systemctl("daemon-reload")
         systemctl("start", "--no-block", service)
 
     def state(self, attempt: JobAttempt) -> JobState:
@@ -91,8 +92,9 @@ class SystemdReleaseRunner:
 
     def remove(self, attempt: JobAttempt) -> None:
         service = self._service(attempt)
-        systemctl("stop", service, missing_is_fine=True)
-        run("systemctl", "reset-failed", service)
+        if self._root.exists(f"{_UNITS}/{service}"):
+            systemctl("stop", service, missing_is_fine=True)
+            run("systemctl", "reset-failed", service)
         remove_files(self._root, attempt.assignment, release_unit_name(attempt.job))
         for folder in (_UNITS, _SUCCEEDED):
             self._root.remove(f"{folder}/{service}")

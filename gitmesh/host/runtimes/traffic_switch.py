@@ -17,6 +17,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from gitmesh.core.model.declaration import DUAL_STACK, ContainerSpec, PublishSpec
+from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ERROR, ContainerError, run
 from gitmesh.host.runtimes.base import FILES
@@ -44,7 +45,7 @@ flock 9
 grep -qF "= {container} " "$0" || exit 0
 rules=/{folder}/{table}.nft
 if test "$1" = down; then
-  rm -f $rules
+  rm -f $rules $rules.loaded
   exec nft 'table inet {table}; delete table inet {table}'
 fi
 set -- $({podman} container inspect --format '{addresses}' {container} 9<&-)
@@ -83,7 +84,9 @@ table inet {table} {{
 END
 nft -f $rules.new
 mv $rules.new $rules
-test "$before" = "$(nft list table inet {table})" || echo "forwarding traffic to {container}"
+after=$(nft list table inet {table})
+{{ cat "$0"; echo "$after"; }} >$rules.loaded
+test "$before" = "$after" || echo "forwarding traffic to {container}"
 """
 _ADDRESSES = (
     "{{range .NetworkSettings.Networks}}{{if .IPAddress}}{{.IPAddress}} {{.IPPrefixLen}} {{end}}{{end}}"
@@ -106,7 +109,7 @@ def script_text(podman: str, network: str, slot: str, spec: ContainerSpec) -> st
         podman=podman,
         network=network,
         container=f"{network}.{slot}",
-        table=f"gitmesh.{network}.{declared_name(slot)}",
+        table=_table(network, slot),
         folder=SWITCH_RULES,
         addresses=_ADDRESSES,
         route_loopback=_ROUTE_LOOPBACK if on_loopback else "",
@@ -115,6 +118,10 @@ def script_text(podman: str, network: str, slot: str, spec: ContainerSpec) -> st
         virtual=_virtual_address(declared_name(slot)),
         ports="\n    ".join(_port_rules(spec)),
     )
+
+
+def _table(network: str, slot: str) -> str:
+    return f"gitmesh.{network}.{declared_name(slot)}"
 
 
 def _port_rules(spec: ContainerSpec) -> Iterator[str]:
@@ -156,6 +163,17 @@ def load_rules(assignment: str, slot: str, container: str) -> bool:
         why = done.stderr.strip().partition("\n")[0]
         raise ContainerError(f"cannot forward its traffic with nftables: {why}")
     return bool(done.stdout)
+
+
+def are_rules_loaded(root: RootDir, assignment: str, network: str, slot: str, address: str) -> bool:
+    """Return whether the kernel has exactly the rules that the current script loaded for this `address`."""
+    table = _table(network, slot)
+    script = root.read_if_there(script_path(assignment, slot)) or b""
+    loaded = root.read_if_there(f"{SWITCH_RULES}/{table}.nft.loaded")
+    with suppress(ContainerError):  # the script reports the cause
+        listing = run("nft", "list", "table", "inet", table).stdout
+        return loaded == script + listing.encode() and address in listing.split()
+    return False
 
 
 def switched_hosts(filled: FilledAssignment, reader: str = "") -> dict[str, str]:

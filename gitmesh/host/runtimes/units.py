@@ -54,6 +54,7 @@ ETC_UNITS = "etc/systemd/system"
 BOOT_DROP_INS = f"{ETC_UNITS}/multi-user.target.d"
 """The directory with one drop-in per assignment, listing the units to start at boot."""
 GUARD_DROP_IN = "gitmesh-guard.conf"
+FIREWALL_SERVICE = "nftables.service"
 BOOT_SERVICE = "gitmesh-boot.service"
 """The service that restores secrets to tmpfs. Units that read secrets start after it."""
 PODMAN, SYSTEMCTL = "/usr/bin/podman", "/usr/bin/systemctl"
@@ -127,6 +128,11 @@ def is_managed_unit(root: RootDir, path: str, mesh: str = "") -> bool:
     if head is None or mesh not in ("", head["mesh"]):
         return False
     return path.rpartition("/")[0] != ETC_UNITS or head["rest"] == UNIT_NOTICE_0_1
+
+
+def guard_drop_in(unit: str) -> str:
+    """Return the root-relative path of the drop-in that makes `unit` load the port guard."""
+    return f"{UNITS}/{unit}.d/{GUARD_DROP_IN}"
 
 
 def description_lines(text: str) -> tuple[tuple[str, str], ...]:

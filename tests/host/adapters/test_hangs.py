@@ -83,4 +83,5 @@ def test_init_jobs_share_one_wait_budget(monkeypatch: pytest.MonkeyPatch) -> Non
     hanging = [assignment(name, 9999) for name in "abc"]
     others = [assignment("db", 5), assignment("app", 0, "db"), assignment("web", 0)]
     start_rounds.start_in_rounds([*hanging, *others])
-    assert list(started.items()) == [("web", 0), ("db", 5), ("app", 5), ("a", 30), ("b", 30), ("c", 30)]
+    seconds = [(id_, int(at)) for id_, at in started.items()]
+    assert seconds == [("web", 0), ("db", 5), ("app", 5), ("a", 30), ("b", 30), ("c", 30)]

@@ -14,11 +14,11 @@ from gitmesh.app.remote.access import Route
 from gitmesh.cli.commands.restore import restore
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import CheckSpec, ContainerSpec, Declaration, DirectorySpec, JobSpec
-from gitmesh.host.apply import release_jobs
 from gitmesh.host.apply.converge import converge
 from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
+from gitmesh.host.node import polling
 from gitmesh.host.node.data_lock import dump_lock
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.release_ledger import JobAttempt, forget_job_failures, record_restore
@@ -91,7 +91,7 @@ class ReleaseNode(RollbackNode):
             self.declared[f"{len(self.declared) + 1}-x"] = declaration
         name = list(self.declared)[-1]
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(release_jobs, "time", Mock(sleep=self.sleep, monotonic=lambda: self.slept))
+            patch.setattr(polling, "time", Mock(sleep=self.sleep, monotonic=lambda: self.slept))
             self.summary = converge(
                 self.root,
                 self.runtime,

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 import shutil
 import socket
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -17,6 +19,7 @@ from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.last_run import health_from_journal
+from gitmesh.host.runtimes.traffic_switch import SWITCH_RULES, script_path, script_text
 from gitmesh.host.runtimes.units import MeshOwner, assignment_units
 from tests.host.runtimes.booted.full_declaration import ADDRESS, HOSTS, MESH, box
 from tests.real import require
@@ -68,3 +71,42 @@ def test_missing_nft_is_found_before_anything_stops(tmp_path: Path, monkeypatch:
         runtime = create_runtime(root, declare(), Values(), "podman")
         with pytest.raises(ContainerError, match="nftables"):
             runtime.fetch(fill(declare(), Values()).assignments[ID], "web")
+
+
+_CHECK_RULES = """
+import os, pathlib, sys
+from gitmesh.fsops import RootDir
+from gitmesh.host.runtimes.traffic_switch import are_rules_loaded
+for step in sys.argv[2:]:
+    assert os.system(step) == 0
+    root = RootDir(pathlib.Path(sys.argv[1]))
+    addresses = ("10.89.0.2", "10.89.0.3")
+    print([each for each in addresses if are_rules_loaded(root, "app@athens", "net", "web_a", each)])
+"""
+
+
+@pytest.mark.real
+def test_rules_count_as_loaded_until_anything_differs(tmp_path: Path) -> None:
+    require(os.geteuid() == 0 and shutil.which("nft"), "this test needs root and nftables")
+    podman, script = tmp_path / "podman", tmp_path / script_path(ID, "web_a")
+    podman.write_text('#!/bin/sh\ntest "$1" = network && echo lo || echo 10.89.0.2 24\n')
+    podman.chmod(0o755)
+    script.parent.mkdir(parents=True)
+    spec = declare(PublishSpec(ADDRESS, 31000, 80, "tcp", "mesh")).assignments[ID].containers["web"]
+    script.write_text(script_text(str(podman), "net", "web_a", spec))
+    (tmp_path / "run").mkdir()
+    up, loaded = f"sh {script} up net.web_a >&2", "['10.89.0.2']"
+    steps = [
+        (f"mount --bind {tmp_path}/run /run", "[]"),
+        (up, loaded),
+        ("nft flush chain inet gitmesh.net.web ports", "[]"),
+        (up, loaded),
+        (f"echo >> {script}", "[]"),
+        (up, loaded),
+        (f"sh {script} down net.web_a && rmdir /{SWITCH_RULES}", "[]"),
+    ]
+    command = ["unshare", "--net", "--mount", sys.executable, "-c", _CHECK_RULES, tmp_path]
+    done = subprocess.run(
+        [*command, *(step for step, _ in steps)], capture_output=True, text=True, check=False
+    )
+    assert done.stdout.splitlines() == [expected for _, expected in steps], done.stderr

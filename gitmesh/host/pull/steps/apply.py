@@ -64,7 +64,7 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
     # The older formats cannot distinguish a new service from a new node, which must start its services.
     unstarted = held.difference(node.applied_ids()) if rollout and rollout.stages else ()
     # Before any service starts, and again once the services and versions that leave have stopped.
-    _guard_ports(node, runtime, with_running_edge(node, bundle.declaration, may_restart=True))
+    _guard_ports(node, runtime, with_running_edge(node, bundle.declaration, may_restart=True), repair=False)
     _relay_ports(node, runtime, bundle.declaration)  # early, because visitors or a new edge need the ports
     releases = None
     problem = partial(provider_problem, bundle.declaration, bundle.values)
@@ -90,7 +90,7 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
     )
     for id_ in summary.stopped.intersection(paused):  # or the pause would block the commit that resumes it
         pause_assignment(node.root, id_, None, node.now)
-    guard = _guard_ports(node, runtime, with_running_edge(node, bundle.declaration))
+    guard = _guard_ports(node, runtime, with_running_edge(node, bundle.declaration), repair=True)
     network.failed += guard.failed
     network.failed += _relay_ports(node, runtime, bundle.declaration)
     if rollout is not None:
@@ -121,7 +121,7 @@ def _preserve_renamed(
     return replace(filled, untouched=filled.untouched | (renamed - filled.declared))
 
 
-def _guard_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) -> Notes:
+def _guard_ports(node: LocalNode, runtime: Runtime, declaration: Declaration, *, repair: bool) -> Notes:
     """Guard the declared ports, and those of services that still run here, as they do during a move."""
     if not runtime.starts_containers:
         return Notes()
@@ -130,7 +130,7 @@ def _guard_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) ->
         if not any_needs_ipv6(specs.values()):
             release_forwarding(node.root)
         running = with_running_paths(node, replace(declaration, assignments=specs))
-        return Notes(remarks=install_guard(node.root, running))
+        return Notes(remarks=install_guard(node.root, running, repair=repair))
     except (ContainerError, OSError) as error:
         return Notes(failed=[ApplyFailure("nftables", f"cannot close the private ports: {error}")])
 

@@ -1,7 +1,8 @@
 """Installs the guard's script, and the systemd drop-ins that run it.
 
 Every network's unit runs the script, and does so before each container or job starts, including at boot.
-Drop-ins are not part of a container's identity, so changing them restarts nothing.
+Drop-ins are not part of a container's identity, so changing them restarts nothing. systemd reads them at the
+runtime's next `reload_units`, which precedes every start.
 """
 
 from __future__ import annotations
@@ -23,27 +24,35 @@ from gitmesh.host.runtimes.guard.addresses import update_resolved_names, with_re
 from gitmesh.host.runtimes.guard.closed_paths import PATHS, record_paths
 from gitmesh.host.runtimes.guard.port_rules import is_protected
 from gitmesh.host.runtimes.guard.script import BRIDGES, RULES, guard_script, has_ipv6, needs_guard
-from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT, GUARD_TABLE
+from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT, GUARD_TABLE, lacks_guard_rules
 from gitmesh.host.runtimes.traffic_switch import SWITCH_RULES
-from gitmesh.host.runtimes.units import GUARD_DROP_IN, PODMAN, UNITS, MeshOwner
+from gitmesh.host.runtimes.units import (
+    FIREWALL_SERVICE,
+    GUARD_DROP_IN,
+    PODMAN,
+    UNITS,
+    MeshOwner,
+    guard_drop_in,
+)
 
 _CANDIDATE = "run/gitmesh/guard-candidate"
 """A script that has not loaded yet. Until it does, a reboot uses the last one that worked."""
-_RELOADED = "run/gitmesh/guard"
-"""The drop-ins that systemd has read. A pull may be killed before it reloads systemd."""
 _RESTORE = f"-/bin/sh -c 'cat /{RULES} /{SWITCH_RULES}/*.nft 2>/dev/null | nft -f -'"
 """Debian's nftables.service flushes all tables. ufw and firewalld replace only their own."""
 
 
-def install_guard(root: RootDir, declaration: Declaration) -> list[str]:
-    """Install and load the node's rules. Return remarks, or raise `ContainerError` or OSError."""
+def install_guard(root: RootDir, declaration: Declaration, *, repair: bool = True) -> list[str]:
+    """Install and load the node's rules. Return remarks, or raise `ContainerError` or OSError.
+
+    Without `repair`, unchanged rules are loaded again only if they are missing.
+    """
     remarks = []
     if declaration.isolation is not None:
         update_resolved_names(root, declaration)
         declaration = with_resolved_names(root, declaration)
     if declaration.isolation is Isolation.REPORT:
         try:
-            _install_scripts(root, declaration)
+            _install_scripts(root, declaration, repair)
         except ContainerError as error:
             # Reporting is the default, so it must not break a node that worked without it.
             remarks.append(f"cannot record undeclared connections: {error}")
@@ -55,18 +64,19 @@ def install_guard(root: RootDir, declaration: Declaration) -> list[str]:
         remove_guard(root)
         return remarks
     try:
-        _install_scripts(root, declaration)
+        _install_scripts(root, declaration, repair)
     finally:  # a service must not start without any rules
         _set_drop_ins(root, _drop_ins(declaration))
     return remarks
 
 
-def _install_scripts(root: RootDir, declaration: Declaration) -> None:
+def _install_scripts(root: RootDir, declaration: Declaration, repair: bool) -> None:
     if has_ipv6(declaration):
         root.update(CONNECT_SCRIPT, connect_script(PODMAN).encode(), 0o755)
     else:
         root.remove(CONNECT_SCRIPT)
     script = guard_script(declaration).encode()
+    is_current = not repair and root.read_if_there(GUARD_SCRIPT) == script and is_guard_loaded(root)
     if root.read_if_there(GUARD_SCRIPT) != script:
         root.write(_CANDIDATE, script)
         load_guard(root)
@@ -74,9 +84,19 @@ def _install_scripts(root: RootDir, declaration: Declaration) -> None:
     root.remove(_CANDIDATE)
     # A starting container may just have run the previous script. A network may also be gone, and other
     # software may get its bridge's name.
-    load_guard(root)
+    if not is_current:
+        load_guard(root)
     if declaration.isolation is not None:
         record_paths(root, declaration, time.monotonic())
+
+
+def is_guard_loaded(root: RootDir) -> bool:
+    """Return whether the latest script has loaded, and the kernel still has its table."""
+    if not has_systemd(root.path) or root.exists(_CANDIDATE) or not root.exists(GUARD_SCRIPT):
+        return False
+    with suppress(ContainerError):  # loading reports the cause
+        return not lacks_guard_rules(root.path)
+    return False
 
 
 def load_guard(root: RootDir) -> None:
@@ -92,14 +112,15 @@ def load_guard(root: RootDir) -> None:
 
 def remove_guard(root: RootDir) -> None:
     """Remove the rules and all of their files. Raises `ContainerError`."""
-    if not any(map(root.exists, (GUARD_SCRIPT, _CANDIDATE, _RELOADED))):
+    if not any(map(root.exists, (GUARD_SCRIPT, _CANDIDATE, guard_drop_in(FIREWALL_SERVICE)))):
         return
     _set_drop_ins(root, {})
     if has_systemd(root.path):
+        systemctl("daemon-reload")  # before the script that the drop-ins name is removed
         with suppress(ContainerError):  # without nft, there is no table
             run("nft", "delete", "table", "inet", GUARD_TABLE)
     temporary = (_CANDIDATE, f"{RULES}.lock", f"{RULES}.new", f"{BRIDGES}.new")
-    for each in (RULES, BRIDGES, PATHS, *temporary, _RELOADED, CONNECT_SCRIPT, GUARD_SCRIPT):
+    for each in (RULES, BRIDGES, PATHS, *temporary, CONNECT_SCRIPT, GUARD_SCRIPT):
         root.remove(each)
     root.remove_directory(SWITCH_RULES)
 
@@ -109,7 +130,7 @@ def _drop_ins(declaration: Declaration) -> dict[str, str]:
     owner = MeshOwner(declaration.mesh, declaration.name)
     required, optional = f"/{GUARD_SCRIPT}", f"-/{GUARD_SCRIPT}"
     restore = (f"Exec{each}={_RESTORE}" for each in ("StartPost", "Reload", "StopPost"))
-    hooks = {"nftables.service": "\n".join(restore)}
+    hooks = {FIREWALL_SERVICE: "\n".join(restore)}
     for id_, spec in declaration.assignments.items():
         in_host_network = required if is_protected(spec) else optional
         in_own_network = required if declaration.isolation is Isolation.ENFORCE else in_host_network
@@ -117,16 +138,13 @@ def _drop_ins(declaration: Declaration) -> dict[str, str]:
         for name, container in spec.containers.items():
             if container.in_host_network:
                 hooks[owner.service(id_, name)] = f"ExecStartPre={in_host_network}"
-    return {f"{UNITS}/{unit}.d/{GUARD_DROP_IN}": f"[Service]\n{lines}\n" for unit, lines in hooks.items()}
+    return {guard_drop_in(unit): f"[Service]\n{lines}\n" for unit, lines in hooks.items()}
 
 
 def _set_drop_ins(root: RootDir, wanted: Mapping[str, str]) -> None:
-    changes = [root.update(path, text.encode(), 0o644) for path, text in wanted.items()]
+    for path, text in wanted.items():
+        root.update(path, text.encode(), 0o644)
     for folder in root.entries(UNITS):
         path = f"{UNITS}/{folder}/{GUARD_DROP_IN}"
         if folder.endswith(".d") and path not in wanted and root.remove(path):
             root.remove_directory(f"{UNITS}/{folder}")
-    listing = repr(sorted(wanted.items())).encode()
-    if has_systemd(root.path) and (any(changes) or root.read_if_there(_RELOADED) != listing):
-        systemctl("daemon-reload")
-        root.write(_RELOADED, listing)

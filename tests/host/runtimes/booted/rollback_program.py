@@ -23,6 +23,7 @@ from gitmesh.host.runtimes.release_runner import SystemdReleaseRunner
 def main() -> None:
     """Apply with the runtime named by the first argument."""
     start_rounds.JOB_WAIT_SECONDS = podman.IMAGE_WAIT_SECONDS = 2
+    podman.CANDIDATE_WAIT_SECONDS = podman.DRAIN_WAIT_SECONDS = 1
     given = json.load(sys.stdin)
     declared = {name: codec.decode(Declaration, each) for name, each in given["declared"].items()}
     bundle, newest = list(declared.items())[-1]
