@@ -67,16 +67,21 @@ class EditCommand(Struct, frozen=True):
 
     def run_and_publish(self, *, sync: bool, pr: bool) -> None:
         from gitmesh.app.publish.edit_scope import affected_services
-        from gitmesh.cli.output.published import awaiting_merge
-        from gitmesh.cli.output.sync import sync_with_progress
+        from gitmesh.app.waiting.after_push import log_in_to_git_host
 
         meta = click.get_current_context().meta
         meta.update({PROPOSING: True, SYNCING: sync})
         with report_errors_as(self.form):
             clone = OperatorClone(open_settings(self.options["repo"]).folder)
+            if sync and not pr:
+                log_in_to_git_host(clone.folder)
             base, change, document = self._edit(clone, pr=pr)
             # --pr alone may propose a refused change, which later commits on its branch complete.
             proposal = self._publish(base, replace(change, must_resolve=sync, pull_request=pr), sync=sync)
+            # Imported while the git host deploys.
+            from gitmesh.cli.output.published import awaiting_merge
+            from gitmesh.cli.output.sync import sync_with_progress
+
             outcome = awaiting_merge(clone, proposal) if proposal else None
             if sync and proposal is None:
                 paused = meta.get(PAUSING, "")

@@ -12,6 +12,7 @@ import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import pairwise
 from pathlib import Path
 from typing import NoReturn
 
@@ -29,6 +30,8 @@ def main() -> NoReturn:
             _exit_if_idle(*pull)
         elif sys.argv[1:] == ["deploy", "--if-changed"]:
             _exit_if_no_deploy_is_due(Path("/"))
+        else:
+            _begin_login(sys.argv[1:])
     except KeyboardInterrupt:
         exit_interrupted()
     except BrokenPipeError:
@@ -49,6 +52,21 @@ def parse_plain_pull(arguments: Sequence[str]) -> tuple[Path, str] | None:
     if 2 * len(options) != len(arguments) - 1 or options.keys() - {"--root", "--format"} or form not in FORMS:
         return None
     return Path(options.get("--root", "/")), form
+
+
+def _begin_login(arguments: Sequence[str]) -> None:
+    """Log in to origin while a deploying command loads, because both take about as long."""
+    deploys = "--sync" in arguments or arguments[:1] in (["add"], ["release"], ["sync"])
+    if not deploys or {"-h", "--help"}.intersection(arguments):
+        return
+    words = [part for each in arguments for part in each.split("=", 1)]
+    repo = dict(pairwise(words)).get("--repo")
+    with suppress(OSError, ValueError):  # the command reports these
+        folders = [Path(repo)] if repo else [Path.cwd(), *Path.cwd().parents]
+        if clone := next((each for each in folders if (each / "mesh.yaml").is_file()), None):
+            from gitmesh.repo.git.origin_login import log_in_to_origin
+
+            log_in_to_origin(clone)
 
 
 def _exit_if_no_deploy_is_due(root: Path) -> None:

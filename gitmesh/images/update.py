@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 
@@ -255,7 +256,9 @@ def verify_image(line: ImageLine, mesh: Mesh) -> ImageUpdate:
 
 def set_image(line: ImageLine, mesh: Mesh, *, tag: str, digest: str | None) -> ImageUpdate:
     """Return an update to `tag`, which must have `digest` if one is given. Raises `RegistryError`."""
-    update = _update_to_tag(line, tag, mesh)
+    with ThreadPoolExecutor(1) as pool:  # another tag nearly always needs the comparison with the old image
+        pinned = pool.submit(_pinned_image, line, mesh) if line.digest and tag != line.tag else None
+        update = _update_to_tag(line, tag, mesh, pinned=pinned)
     if digest not in (None, update.digest):
         raise RegistryError(f"{line.repository}:{tag} has the digest {update.digest}, not {digest}")
     return update
@@ -403,7 +406,13 @@ def architecture_mismatch(image: str, seen: RemoteImage, node: Node) -> str:
 
 
 def _update_to_tag(
-    line: ImageLine, tag: str, mesh: Mesh, major: str | None = None, *, digest: str = ""
+    line: ImageLine,
+    tag: str,
+    mesh: Mesh,
+    major: str | None = None,
+    *,
+    digest: str = "",
+    pinned: Future[RemoteImage | None] | None = None,
 ) -> ImageUpdate:
     """Return an update to `tag`. Raise `RegistryError` if an assigned node's architecture is missing."""
     image = f"{line.repository}:{tag}"
@@ -423,7 +432,7 @@ def _update_to_tag(
     old = None
     stale: list[str] = []
     if line.digest not in (None, seen.digest):
-        old = _pinned_image(line, mesh)
+        old = pinned.result() if pinned else _pinned_image(line, mesh)
         stale += _copied_setting_warnings(line, old and old.config, seen.config)
         stale += _image_change_warnings(line, old, seen)
     return ImageUpdate(

@@ -213,6 +213,8 @@ class MeshStatus(Struct, frozen=True):
     """The disposable assignments."""
     restores: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """The commands that restore each assignment whose data is missing, if backups have it."""
+    inboxes: Mapping[str, int] = field(default_factory=dict)
+    """For each node, a number that changes with its mail. Only a wait reads it."""
 
     @property
     def alerters(self) -> list[str]:

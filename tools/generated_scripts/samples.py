@@ -44,7 +44,7 @@ RUNNERS = {
 
 GENERATORS = {
     "app/remote/shell_steps.py": ("'set -e; ' + ShellStep(first.folder, '')._prelude()",),
-    "app/remote/waker.py": ("START_DEPLOY", "START_REPORTING_PULL"),
+    "app/remote/waker.py": ("START_DEPLOY", "START_REPORTING_PULL", "f'true & {_FOLLOW_SWITCHES}'"),
     "core/data/copy_commands.py": (
         "_in_container(server, _PROGRAMS['postgres'].outside, **words)",
         "_in_container(server, _PROGRAMS['postgres'].stamp, **words)",

@@ -17,7 +17,6 @@ from gitmesh.app.keys.dns_credentials import (
     DnsCredentialsError,
     prepare_dns_credentials,
 )
-from gitmesh.app.keys.hand import read_secret_file
 from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES
 from gitmesh.core.model.wireguard import PRIVATE_NETWORKS
@@ -37,6 +36,8 @@ def read_dns_account(domain: str, provider: str | None, file: Path | None) -> Dn
     """Return the account that the options describe, or None if both are absent. Raises `UsageError`."""
     if provider is None and file is None:
         return None
+    from gitmesh.app.keys.hand import read_secret_file  # imported late because it loads cryptography
+
     if provider is None or file is None:
         raise UsageError(f"pass both --dns-provider and --dns-credentials\n{CREDENTIALS_HELP}")
     if not re.fullmatch("[a-z0-9-]+", provider):

@@ -32,7 +32,6 @@ from gitmesh.host.node.enrolment import (
     enable_units,
     ensure_git_key,
     install_units,
-    is_ssh,
     write_ssh_config,
 )
 from gitmesh.host.node.home import CACHE, HOME, DamagedStateError
@@ -45,6 +44,7 @@ from gitmesh.host.node.wireguard import KEY_FILE, ensure_key, missing_package
 from gitmesh.host.pull.rename import current_node_name, rename_here
 from gitmesh.host.pull.trust_state import trusted_root
 from gitmesh.repo.git.objects import MalformedCommitError, read_files
+from gitmesh.repo.git.run import is_ssh
 from gitmesh.repo.git.transport import RepoError, ResourceLimits, fetch, init_bare, without_credentials
 from gitmesh.trust.document_bytes import read_slice_index
 from gitmesh.trust.documents import FRESH_REF

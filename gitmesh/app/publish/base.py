@@ -11,11 +11,11 @@ from gitmesh.app.log import warn
 from gitmesh.app.publish.committed_change import CommittedChange, Recogniser
 from gitmesh.app.publish.scratch import CompetingEditError, Scratch, temporary_worktree
 from gitmesh.app.workspace.behind_main import REBASE
+from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
-from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.app.workspace.operator_clone import FETCHED_MOVED_REF, OperatorClone
 from gitmesh.app.workspace.origin import moved_origin_error
 from gitmesh.report.safe import safe
-from gitmesh.trust.documents import MOVED_REF
 
 
 class Base(Struct, frozen=True):
@@ -54,12 +54,12 @@ def prepare_clone(
     for their branch is requested.
     """
     branch = clone.branch()
-    if clone.run_git("fetch", "--quiet", "origin", MOVED_REF).returncode == 0:
-        raise moved_origin_error(clone.folder, "FETCH_HEAD")
-    if branch == "main" and not with_commits:
-        return update_main(clone, is_own)
-
     clone.fetch()
+    if marker := git_output(clone.folder, "rev-parse", "--verify", "--quiet", FETCHED_MOVED_REF):
+        raise moved_origin_error(clone.folder, marker)
+    if branch == "main" and not with_commits:
+        return _follow_main(clone, is_own)
+
     if branch == "main":
         with suppress(CommandError):  # the publisher merges edits of files that origin has changed too
             clone.fast_forward("origin/main")
@@ -80,6 +80,10 @@ def update_main(clone: OperatorClone, is_own: Recogniser | None = None) -> Base:
     if clone.branch() != "main":
         raise CommandError("this clone is not on main", "git switch main")
     clone.fetch()
+    return _follow_main(clone, is_own)
+
+
+def _follow_main(clone: OperatorClone, is_own: Recogniser | None) -> Base:
     unpushed = clone.unpushed()
     head, main = clone.head(), clone.git("rev-parse", "origin/main")
     if not unpushed:

@@ -39,11 +39,11 @@ def uncommitted_edit(folder: Path, draft: str = "") -> LastEdit | None:
     """Return the last edit, if its files have no other changes. Only `draft` may have earlier ones."""
     if (edit := _read_last_edit(folder)) is None:
         return None
-    committed, current = open_tree(folder, "HEAD").files, open_tree(folder).files
+    committed = open_tree(folder, "HEAD").files
     if _matches(edit.after, committed):
         return None
     before = {path: digest for path, digest in edit.before.items() if path != draft}
-    return edit if _matches(before, committed) and _matches(edit.after, current) else None
+    return edit if _matches(before, committed) and _matches(edit.after, open_tree(folder).files) else None
 
 
 def is_last_edit(command: str, change: CommittedChange) -> bool:

@@ -15,7 +15,7 @@ from msgspec import Struct
 from gitmesh.app.edits.save_edits import Changes
 from gitmesh.app.errors import CommandError
 from gitmesh.app.publish.base import Base, unrelated_commits_error
-from gitmesh.app.publish.commit_check import check_commit
+from gitmesh.app.publish.commit_check import CommitRefusedError, check_commit
 from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.publish.pull_requests import PushedBranch, ensure_pull_request, name_proposal
 from gitmesh.app.publish.scratch import Scratch, temporary_worktree
@@ -23,7 +23,7 @@ from gitmesh.app.workspace.checkout import open_settings
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
 from gitmesh.fsops import RootDir
-from gitmesh.repo.git.approved_commit import fetch_deployed
+from gitmesh.repo.git.approved_commit import approved_commit, fetch_deployed
 
 _PUSH_ATTEMPTS = 5
 _PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
@@ -133,20 +133,30 @@ def _with_unix_newlines(content: bytes | None) -> bytes | None:
 def _push_with_retries(base: Base, scratch: Scratch, change: MeshChange) -> tuple[str, str | None]:
     """Check and push the commit, again after each competing push. Return like `_push_or_propose`."""
     clone, upstream = base.clone, f"refs/remotes/origin/{base.branch}"
-    fetch_deployed(clone.folder, open_settings(clone.folder).mesh.branch)  # for the check's record
+    deploy_branch = open_settings(clone.folder).mesh.branch
+    # The check needs the current record. If the clone has that of main, a push reveals any newer main.
+    is_direct = base.branch == "main" and not change.pull_request
+    skips_fetch = is_direct and approved_commit(clone.folder, deploy_branch) == base.start
     attempts_left = _PUSH_ATTEMPTS
     while True:
         attempts_left -= 1
+        if not skips_fetch:
+            fetch_deployed(clone.folder, deploy_branch)
         if seen := git_output(clone.folder, "rev-parse", "--verify", upstream):
             scratch.follow(seen)
-        check_commit(CommittedChange(clone, scratch.start, scratch.head), must_resolve=change.must_resolve)
+        commit = scratch.head
         try:
-            return _push_or_propose(base, scratch.head, change)
+            check_commit(CommittedChange(clone, scratch.start, commit), must_resolve=change.must_resolve)
+            return _push_or_propose(base, commit, change)
+        except CommitRefusedError:
+            if not skips_fetch:  # otherwise, a later deployment may have confirmed the end of a move
+                raise
         except PushFailedError:
             clone.run_git("fetch", "--quiet", "origin")
             was_overtaken = git_output(clone.folder, "rev-parse", "--verify", upstream) != seen
-            if not (was_overtaken and attempts_left):
+            if not (was_overtaken and attempts_left > 0):
                 raise
+        skips_fetch = False
 
 
 def _push_or_propose(base: Base, commit: str, change: MeshChange) -> tuple[str, str | None]:

@@ -1,4 +1,7 @@
-"""Name a change's branch, and open or find its pull request."""
+"""Name a change's branch, and open or find its pull request.
+
+The forge's HTTP client is imported late, because a direct push does not need it.
+"""
 
 from __future__ import annotations
 
@@ -15,8 +18,6 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.forge.client import ForgeError
-from gitmesh.forge.connect import FORGES, normalise_url, open_forge
 from gitmesh.repo.git.run import RepoError
 from gitmesh.report import markdown
 from gitmesh.report.plan_markdown import as_markdown
@@ -43,6 +44,9 @@ def ensure_pull_request(folder: Path, branch: str, title: str, link: str | None 
     location = reviewed_forge(folder)
     if location is None:
         return PushedBranch(branch, link, "mesh.yaml on origin's main has no `forge` key")
+    from gitmesh.forge.client import ForgeError
+    from gitmesh.forge.connect import FORGES, normalise_url, open_forge
+
     try:
         link = link or FORGES[location.kind](normalise_url(location.url), "").new_pull_request_url(branch)
         forge = open_forge(location.kind, location.url)
@@ -58,6 +62,9 @@ def unmerged_requests(folder: Path) -> list[str]:
     listed = git_output(folder, "branch", "--no-merged=origin/main", "--format=%(refname:lstrip=2)")
     if not listed or not (location := reviewed_forge(folder)):
         return []
+    from gitmesh.forge.client import ForgeError
+    from gitmesh.forge.connect import open_forge
+
     try:  # git cannot tell an open request from one that was squashed or closed
         requests = open_forge(location.kind, location.url).pull_requests()
     except ForgeError:
@@ -98,6 +105,9 @@ def find_proposal(clone: OperatorClone, is_own: Recogniser) -> PushedBranch | No
         return None
     if not (location := reviewed_forge(clone.folder)):
         return PushedBranch(branches[0], None, "it is not merged yet")
+    from gitmesh.forge.client import ForgeError
+    from gitmesh.forge.connect import open_forge
+
     try:
         requests = open_forge(location.kind, location.url).pull_requests()
     except ForgeError as error:

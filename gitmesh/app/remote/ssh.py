@@ -13,8 +13,8 @@ from typing import IO
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.remote.access import HERE, Route, missing_ssh_errors
-from gitmesh.app.remote.shared_login import sharing_options
 from gitmesh.core.model.format_versions import can_read
+from gitmesh.repo.git.shared_login import sharing_options
 
 KEY_ONLY = (
     *("-o", "PasswordAuthentication=no", "-o", "KbdInteractiveAuthentication=no"),

@@ -5,20 +5,24 @@ This starts the same units as the timers, so nodes fetch and verify everything a
 
 from __future__ import annotations
 
+import re
+import shlex
 from collections.abc import Hashable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import cache, partial
-from subprocess import DEVNULL, Popen
+from subprocess import DEVNULL, PIPE, Popen
 from tempfile import TemporaryFile
-from threading import Event, Lock
+from threading import Event, Lock, Thread
 from time import monotonic
+from typing import IO
 
 from gitmesh.app.remote.access import route_in
 from gitmesh.app.remote.ssh import MAX_CONNECTIONS, NO_PROMPTS, SshError, check_login, root_command
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.controller_job import CONTROLLER_UNITS
 from gitmesh.host.node.enrolment import SERVICE, START_PULL
-from gitmesh.host.node.home import REPORT_REQUEST
+from gitmesh.host.node.home import REPORT_REQUEST, SWITCHED
 from gitmesh.repo.git.run import SSH_KEEPALIVE
 
 START_DEPLOY = f"systemctl start --all '{CONTROLLER_UNITS}'"
@@ -28,19 +32,24 @@ START_NEW_PULL = (
 """`START_PULL` joins a running pull, which may have fetched too early. This script lets it end first."""
 START_REPORTING_PULL = f"touch /{REPORT_REQUEST} 2>/dev/null; {START_NEW_PULL}"
 """The pull also reports blocked connections, which otherwise wait for the hourly report."""
+_FOLLOW_SWITCHES = f"tail -n +1 -F -s 0.02 --pid=$! /{SWITCHED} 2>/dev/null; wait"
+"""Prints the assignments that switch until the background job ends. Older nodes never write the file."""
 
 
 class Waker:
     """Runs scripts on nodes in the background. Closing it disconnects, and systemd finishes the work.
 
     A tag is the caller's identifier for a run. `finished` has the tag of each node's last completed run, and
-    `unreachable` has the error of each node on which SSH or sudo failed.
+    `unreachable` has the error of each node on which SSH or sudo failed. `switched` lists the assignments
+    whose traffic has switched since their node was first woken.
     """
 
     def __init__(self, checkout: Checkout) -> None:
         self.finished: dict[str, Hashable] = {}
         self.unreachable: dict[str, str] = {}
         self.busy: set[str] = set()
+        self.switched: list[str] = []
+        self._followed: set[str] = set()
         self._route = cache(partial(route_in, checkout))
         self._ended: dict[tuple[str, str, Hashable], float] = {}
         self._children: dict[str, Popen[bytes]] = {}
@@ -55,8 +64,17 @@ class Waker:
             self.busy.add(node)
             self._pool.submit(self._run, node, script, tag)
 
+    def await_hook(self, node: str, repo: str, seconds: int) -> bool:
+        """Return whether the hook of the node's bare repository ends its deployment within `seconds`."""
+        lock = shlex.quote(f"{repo}/gitmesh/lock")
+        with suppress(SshError, OSError):
+            # Given a path, flock would create a missing file for root, which the hook could not open.
+            self._run_as_root(node, f"flock --shared --wait {seconds} 0 < {lock}")
+            return True
+        return False
+
     def wait(self, seconds: float) -> None:
-        """Sleep for `seconds`, or until a script ends."""
+        """Sleep for `seconds`, or until a script ends or traffic switches."""
         self._changed.wait(seconds)
         self._changed.clear()
 
@@ -68,8 +86,11 @@ class Waker:
         self._pool.shutdown(cancel_futures=True)
 
     def _run(self, node: str, script: str, tag: Hashable) -> None:
+        forget = "" if node in self._followed else f"rm -f /{SWITCHED}; "
+        self._followed.add(node)
         try:
-            self._run_as_root(node, f"{script} || true")  # the node's report explains a failed unit
+            # The exit code is dropped, because the node's report explains a failed unit.
+            self._run_as_root(node, f"{forget}({script}) >/dev/null & {_FOLLOW_SWITCHES}")
             self.finished[node] = tag
         except SshError as error:
             self.unreachable[node] = error.reason
@@ -90,9 +111,19 @@ class Waker:
                     return
                 # BatchMode does not apply to a jump host, but without a terminal it cannot prompt either.
                 child = self._children[node] = Popen(
-                    command, stdin=DEVNULL, stdout=DEVNULL, stderr=errors, start_new_session=True
+                    command, stdin=DEVNULL, stdout=PIPE, stderr=errors, start_new_session=True
                 )
+            Thread(target=self._read_switches, args=(node, child.stdout), daemon=True).start()
             if child.wait():
                 errors.seek(0)
                 check_login(route, child.returncode, errors.read())
                 raise ConnectionError(f"exit code {child.returncode}")
+
+    def _read_switches(self, node: str, output: IO[bytes]) -> None:
+        """Collect the node's assignments from `output`, to which login scripts may print too."""
+        with output:
+            for line in output:
+                id_ = line.decode(errors="replace").strip()
+                if re.fullmatch(rf"[a-z0-9-]+@{re.escape(node)}", id_) and id_ not in self.switched:
+                    self.switched.append(id_)
+                    self._changed.set()

@@ -36,7 +36,7 @@ from gitmesh.deploy.remote_state import Origin, deployed_root, last_valid_head, 
 from gitmesh.repo.git.approved_commit import approved_commit
 from gitmesh.repo.git.objects import CommitReader, MalformedCommitError, commit_reader
 from gitmesh.repo.git.run import Access, RemoteError, RepoError
-from gitmesh.repo.git.transport import fetch, without_credentials
+from gitmesh.repo.git.transport import fetch, is_shallow, without_credentials
 from gitmesh.report.expiry import Expiry, first_expired, stages_within
 from gitmesh.report.from_format1 import describe_wait
 from gitmesh.report.hint import lost_node_command
@@ -71,6 +71,8 @@ if TYPE_CHECKING:
 
 Files = Mapping[str, bytes]
 _MAIN = "refs/heads/main"
+_STATUS_MAIL = ("report", "sealed", "answers")
+"""The kinds of mailbox refs that a status needs."""
 
 
 class PublishedMesh(Struct, frozen=True, dict=True):
@@ -170,6 +172,15 @@ class PublishedMesh(Struct, frozen=True, dict=True):
                 return verify_report(blob, slice_, self.head.trusted.root.mesh)[0]
         return None
 
+    def inboxes(self) -> dict[str, int]:
+        """Return a hash of the unverified secrets, answers and confirmations that each node receives."""
+        vault, found = self.head.trusted.root.roles.vault.node, dict[str, int]()
+        for ref, files in sorted(self.mail.items()):
+            if not ref.startswith("report/"):
+                reader = vault if ref.startswith("confirms/") else ref.rpartition("/")[2]
+                found[reader] = hash((found.get(reader, 0), *files.values()))
+        return found
+
     def answers(self, slice_: Slice) -> dict[str, bytes]:
         """Return the unverified answer documents from the node's current providers, by providing node."""
         refs = {node: f"answers/{node}/{slice_.node}" for node in slice_.answers_from}
@@ -198,7 +209,7 @@ def fetch_published(repo: Path | None, credentials: Path | None) -> PublishedMes
     checkout = open_readable(repo)
     try:
         try:
-            return _fetch_verified(checkout, credentials, mail=False)
+            return _fetch_verified(checkout, credentials, mail=())
         except RemoteError as error:
             branch = remote_branch_files(checkout.folder, checkout.mesh.branch)
             if branch is None:
@@ -209,8 +220,10 @@ def fetch_published(repo: Path | None, credentials: Path | None) -> PublishedMes
         raise CommandError(f"the current deploy failed verification: {error}", "gitmesh status") from None
 
 
-def _fetch_verified(checkout: Checkout, credentials: Path | None, *, mail: bool) -> PublishedMesh:
-    """Fetch and verify the deployment, including the mailbox if `mail` is set.
+def _fetch_verified(
+    checkout: Checkout, credentials: Path | None, *, mail: Sequence[str] = _STATUS_MAIL
+) -> PublishedMesh:
+    """Fetch and verify the deployment, and fetch the kinds of mailbox refs in `mail`.
 
     Raises `CommandError`, `VerificationError` and `RepoError`.
     """
@@ -224,8 +237,7 @@ def _fetch_verified(checkout: Checkout, credentials: Path | None, *, mail: bool)
     mailbox = mailbox_url(checkout.folder, mesh.origin, mesh.mailbox)
     access = operator_access(checkout.folder, credentials)
     fetched = with_fetch_cache(
-        checkout.folder,
-        lambda cache: _fetch_refs(cache, origin, mailbox if mail else "", mesh.branch, access),
+        checkout.folder, lambda cache: _fetch_refs(cache, origin, mailbox, mesh.branch, access, mail=mail)
     )
     history = partial(fetch_missed, checkout.folder, origin, f"refs/heads/{mesh.branch}", access=access)
     return replace(_verify_published(checkout, *fetched), history=history)
@@ -252,15 +264,18 @@ def _verify_published(
 
 
 def _fetch_refs(
-    cache: Path, origin: str, mailbox: str, branch: str, access: Access
+    cache: Path, origin: str, mailbox: str, branch: str, access: Access, *, mail: Sequence[str]
 ) -> tuple[Files, str, dict[str, Files]]:
     """Return the deploy branch's files, main's commit, and the files of each mailbox ref.
 
-    An empty `mailbox` is skipped. Raises `RepoError`, and `CommandError` before the first deployment.
+    Raises `RepoError`, and `CommandError` before the first deployment.
     """
     ref = f"refs/heads/{branch}"
-    tips = fetch(cache, origin, [ref, _MAIN, MOVED_REF], access=access, newest=True)
-    if mailbox and MOVED_REF in tips:  # reports would be compared with an outdated deployment
+    heads, patterns = [ref, _MAIN, MOVED_REF], [f"refs/gitmesh/{kind}/*" for kind in mail]
+    # The fetch that makes the cache shallow would mark every mailbox ref, which slows down all later ones.
+    together = patterns if mailbox == origin and is_shallow(cache) else []
+    tips = fetch(cache, origin, [*heads, *together], access=access, newest=True)
+    if mail and MOVED_REF in tips:  # reports would be compared with an outdated deployment
         raise moved_origin_error(cache, tips[MOVED_REF])
     if ref not in tips:
         shown = without_credentials(origin)
@@ -268,8 +283,10 @@ def _fetch_refs(
             f"{shown} has no branch `{branch}`: the mesh is not deployed yet, or the branch was deleted",
             "gitmesh deploy",
         )
-    kinds = [f"refs/gitmesh/{kind}/*" for kind in ("report", "sealed", "answers")]
-    refs = fetch(cache, mailbox, kinds, access=access) if mailbox else {}
+    if together:
+        refs = {name: commit for name, commit in tips.items() if name not in heads}
+    else:
+        refs = fetch(cache, mailbox, patterns, access=access)
     with commit_reader(cache) as read:
         return read(tips[ref], size_limits.RECORD), tips.get(_MAIN, ""), _read_mailbox(read, refs)
 
@@ -288,7 +305,7 @@ def _read_mailbox(read: CommitReader, refs: Mapping[str, str]) -> dict[str, File
 
 def fetch_remarks(checkout: Checkout) -> list[str]:
     """Return the remarks in verified reports. Raises `CommandError`, `VerificationError` and `RepoError`."""
-    published = _fetch_verified(checkout, None, mail=True)
+    published = _fetch_verified(checkout, None)
     return [remark for each in published.reports(published.nodes()).values() for remark in each.remarks or ()]
 
 
@@ -298,18 +315,25 @@ def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshSt
 
 
 def status_reader(
-    repo: Path | None, credentials: Path | None = None, mailbox: str | None = None
+    repo: Path | None, credentials: Path | None = None, mailbox: str | None = None, *, inboxes: bool = False
 ) -> Callable[[], MeshStatus]:
     """Read the clone once, and return a function that polls the status. Both raise like `collect_status`.
 
-    `mailbox` replaces the one in mesh.yaml.
+    `mailbox` replaces the one in mesh.yaml. `inboxes` also fetches the vault's mail, and fills in that field.
     """
     settings = open_settings(repo)
     checkout = open_readable(repo) if settings.mesh.broken or not settings.mesh.id else settings
     if mailbox:
         checkout = replace(checkout, mesh=replace(checkout.mesh, mailbox=mailbox))
     seen = seen_history(checkout.folder, checkout.mesh.branch)
-    return lambda: status_of(_fetch_verified(checkout, credentials, mail=True), credentials, seen)
+    mail = (*_STATUS_MAIL, "confirms") if inboxes else _STATUS_MAIL
+
+    def read() -> MeshStatus:
+        published = _fetch_verified(checkout, credentials, mail=mail)
+        status = status_of(published, credentials, seen)
+        return replace(status, inboxes=published.inboxes()) if inboxes else status
+
+    return read
 
 
 def status_if_readable(checkout: Checkout) -> MeshStatus | None:
@@ -324,7 +348,7 @@ def status_if_readable(checkout: Checkout) -> MeshStatus | None:
 
 def fetch_with_reports(repo: Path | None, credentials: Path | None) -> PublishedMesh:
     """Fetch and verify the current deployment and the mailbox. Raises like `collect_status`."""
-    return _fetch_verified(open_readable(repo), credentials, mail=True)
+    return _fetch_verified(open_readable(repo), credentials)
 
 
 def status_of(
@@ -480,7 +504,7 @@ def fetch_exposed_secrets(checkout: Checkout, resolution: Resolution) -> set[str
     forced = {id_ for id_, nodes in checkout.mesh.cut_off.items() if nodes}
     if forced or any(each.state == "revoked" for each in checkout.mesh.nodes.values()):
         with suppress(CommandError, VerificationError, RepoError):
-            published = _fetch_verified(checkout, None, mail=True)
+            published = _fetch_verified(checkout, None)
             return {each.subject for each in _exposed_credentials(published, None, resolution)}
     return forced
 

@@ -15,11 +15,12 @@ _Reading = TypeVar("_Reading")
 
 
 class Poller:
-    """Paces a wait of up to `minutes`. `on_waiting` receives its connection problems, with repeats."""
+    """Paces a wait of up to `minutes`. `on_waiting` receives connection problems and switches repeatedly."""
 
     def __init__(self, waker: Waker, minutes: float, on_waiting: Callable[[str], None]) -> None:
         self._waker, self._seconds, self._on_waiting = waker, 60 * minutes, on_waiting
         self._began, self._is_hurried = monotonic(), False
+        self._seen_inputs: set[tuple[str, Hashable]] = set()
 
     @property
     def elapsed(self) -> float:
@@ -36,12 +37,14 @@ class Poller:
         while True:
             for node, why in dict(self._waker.unreachable).items():
                 self._on_waiting(f"cannot reach {node} as root, so it will only pull on its timer: {why}")
+            self._report_switches()
             self._is_hurried = False
             yield reading
             if self.elapsed >= self._seconds:
                 return
             pause = max(self._pause, 3) if self._waker.busy else self._pause
             self._waker.wait(0.2 if self._is_hurried else pause)
+            self._report_switches()
             try:
                 reading = read()
             except RemoteError as error:
@@ -51,7 +54,24 @@ class Poller:
         """Take the next reading almost immediately."""
         self._is_hurried = True
 
-    def wake(self, node: str, script: str = START_PULL, tag: Hashable = None, rest: float = 0) -> None:
-        """Run `script` on the node. Repeats are at least `rest` seconds apart, and slow down over time."""
-        if self.elapsed < self._seconds:
-            self._waker.wake(node, script, tag, max(rest, self._pause))
+    def wake(
+        self,
+        node: str,
+        script: str = START_PULL,
+        tag: Hashable = None,
+        rest: float = 0,
+        inputs: Hashable = None,
+    ) -> None:
+        """Run `script` on the node. Repeats are at least `rest` seconds apart, and slow down over time.
+
+        A repeat starts at once if the node's `inputs` are new.
+        """
+        if self.elapsed >= self._seconds or node in self._waker.busy:
+            return
+        has_news = inputs is not None and (node, inputs) not in self._seen_inputs
+        self._seen_inputs.add((node, inputs))
+        self._waker.wake(node, script, tag, 0 if has_news else max(rest, self._pause))
+
+    def _report_switches(self) -> None:
+        for id_ in list(self._waker.switched):
+            self._on_waiting(f"{id_}: traffic has switched to the new containers")

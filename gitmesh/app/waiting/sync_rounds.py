@@ -8,18 +8,16 @@ from contextlib import closing
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.app.remote.shared_login import sharing_options
 from gitmesh.app.remote.waker import START_DEPLOY, START_REPORTING_PULL, Waker
 from gitmesh.app.status.mesh_status import status_reader
+from gitmesh.app.waiting.after_push import EARLY_PULL, follow_hook
 from gitmesh.app.waiting.poller import Poller
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.local_git import clone_origin_url
-from gitmesh.app.workspace.origin import using_ssh_options
 from gitmesh.core.data.handover import OUTCOMES
 from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Condition, Reason, Severity
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.transfer import TransferPhase
-from gitmesh.host.node.enrolment import START_PULL, is_ssh, ssh_destination
+from gitmesh.host.node.enrolment import START_PULL
 from gitmesh.report.causes import Cause, preview_of, subject_node
 from gitmesh.report.overview import Overview
 from gitmesh.report.status import MeshStatus
@@ -82,15 +80,14 @@ def sync_rounds(
     checkout: Checkout, goal: Goal, minutes: int, on_waiting: Callable[[str], None]
 ) -> Generator[Round]:
     """Yield at least one round, until `minutes` have passed. Raises the errors of `collect_status`."""
-    remotes = filter(is_ssh, {clone_origin_url(checkout.folder) or "", checkout.mesh.mailbox})
-    with (
-        closing(Waker(checkout)) as waker,
-        using_ssh_options({url: sharing_options(ssh_destination(url)) for url in remotes}),
-    ):
-        read_status = goal.read_status or status_reader(checkout.folder)
+    with closing(Waker(checkout)) as waker:
+        read_status = goal.read_status or status_reader(checkout.folder, inboxes=True)
+        if minutes:
+            follow_hook(waker, checkout, goal.names, _HOOK_SECONDS)
         poller, affected = Poller(waker, minutes, on_waiting), set[str]()
         # In this order, the status includes the reports of all finished pulls.
         for finished, status in poller.readings(lambda: (dict(waker.finished), read_status())):
+            finished.update(_timely_early_pulls(status, finished))
             causes, unreachable = _relevant_causes(status, goal), dict(waker.unreachable)
             named = Overview(status, ()).about(goal.names).status.nodes
             leaving = [id_ for node in (named if goal.names else status.nodes) for id_ in node.leaving]
@@ -109,6 +106,14 @@ def sync_rounds(
 def is_deployed(status: MeshStatus) -> bool:
     """Return whether main has no undeployed changes."""
     return all(each.subject != MAIN for each in status.conditions)
+
+
+def _timely_early_pulls(status: MeshStatus, finished: _Tags) -> _Tags:
+    """Return the tags for early pulls that got this deployment. They may have run before the vault."""
+    vault = node_of(status.vault)
+    nodes = (each.node for each in status.nodes if each.seq == status.seq)
+    timely = (node for node in nodes if finished.get(node) == EARLY_PULL)
+    return {node: status.seq if node == vault else (status.seq, False) for node in timely}
 
 
 def _required_work(status: MeshStatus, affected: set[str], finished: _Tags) -> _Tags:
@@ -135,11 +140,14 @@ def _wake_nodes(poller: Poller, round_: Round, tags: _Tags, checkout: Checkout, 
         if not round_.causes:
             due.update(map(node_of, round_.leaving))
         due -= _nodes_in_cut_over(status)
+        stage = frozenset(each.key for each in round_.conditions)
         for node, tag in tags.items():
             if node in round_.awaited:
                 poller.wake(node, START_REPORTING_PULL, tag)
-            elif node in due or goal.needs_reports:
-                poller.wake(node, START_PULL, tag, 0 if node in due else _REPORT_REST_SECONDS)
+            elif node in due:
+                poller.wake(node, START_PULL, tag, inputs=(status.inboxes.get(node), stage))
+            elif goal.needs_reports:
+                poller.wake(node, START_PULL, tag, _REPORT_REST_SECONDS)
 
 
 def _nodes_in_cut_over(status: MeshStatus) -> set[str]:

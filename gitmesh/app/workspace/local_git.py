@@ -92,11 +92,11 @@ def remote_branch_files(folder: Path, branch: str) -> Mapping[str, bytes] | None
     return None if commit is None or own is None else read_files(own.parent, commit, size_limits.RECORD)
 
 
-def pushed_at(folder: Path, commit: str) -> int:
-    """Return the Unix time at which this clone pushed `commit` to main, or 0 if it did not."""
+def pushed_at(folder: Path, commit: str = "") -> int:
+    """Return the Unix time at which this clone pushed main (at `commit`, if given), or 0 if it did not."""
     form = ("--date=unix", "--format=%H %gd %gs")
     output = git_output(folder, "reflog", "show", "-1", *form, "refs/remotes/origin/main", "--") or ""
-    found = re.fullmatch(rf"{commit} \S+@\{{(\d+)\}} update by push", output)
+    found = re.fullmatch(rf"{commit}\S* \S+@\{{(\d+)\}} update by push", output)
     return int(found[1]) if found else 0
 
 

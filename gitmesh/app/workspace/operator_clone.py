@@ -12,9 +12,14 @@ from msgspec import Struct
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.behind_main import REBASE
 from gitmesh.app.workspace.local_git import clone_origin_url
+from gitmesh.repo.git.origin_login import origin_login
 from gitmesh.repo.git.run import without_credentials
 from gitmesh.repo.git.tree import unadded_files
+from gitmesh.trust.documents import MOVED_REF
 
+FETCHED_MOVED_REF = "refs/gitmesh-origin/moved"
+"""The clone's copy of the marker that freezes origin."""
+_NETWORK_COMMANDS = frozenset({"fetch", "push", "ls-remote"})
 _REPOSITORY_VARIABLES = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_COMMON_DIR")
 """Hooks and scripts export these, and they would make git use another folder."""
 
@@ -47,7 +52,10 @@ class OperatorClone(Struct, frozen=True):
         return self.run_git("merge-base", "--is-ancestor", commit, descendant).returncode == 0
 
     def fetch(self) -> None:
-        self.git("fetch", "--quiet", "--prune", "origin", failed="cannot fetch from origin", fix="git fetch")
+        """Fetch the configured branches and `FETCHED_MOVED_REF`. As a pattern, that ref may be missing."""
+        marker = ("-c", f"remote.origin.fetch=+{MOVED_REF}*:{FETCHED_MOVED_REF}*")
+        fetch = (*marker, "fetch", "--quiet", "--prune", "origin")
+        self.git(*fetch, failed="cannot fetch from origin", fix="git fetch")
 
     def fast_forward(self, commit: str) -> None:
         """Advance the current branch to `commit`, keeping uncommitted changes."""
@@ -108,6 +116,8 @@ class OperatorClone(Struct, frozen=True):
             ["git", "-C", str(self.folder), *arguments],
             {**inherited, "LC_ALL": "C", "GIT_EDITOR": "true"},
         )
+        if "origin" in arguments and _NETWORK_COMMANDS.intersection(arguments):
+            env |= origin_login(self.folder)
         return subprocess.run(command, env=env, capture_output=True, errors="replace", check=False)
 
 

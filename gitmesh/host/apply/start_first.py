@@ -8,6 +8,7 @@ enough, the next pull continues.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 
 from msgspec.structs import replace
 
@@ -26,6 +27,7 @@ from gitmesh.host.apply.health import with_early_failure
 from gitmesh.host.apply.overrides import has_moved_directory
 from gitmesh.host.apply.placement import Placement, place_files, prune
 from gitmesh.host.fill.result import FilledAssignment
+from gitmesh.host.node.home import SWITCHED
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import APPLYING, AppliedAssignment, Candidate, Drain, StateStore
 from gitmesh.host.runtimes.base import Runtime, RuntimeFile, container_files
@@ -158,6 +160,7 @@ class Replacement:
         for slot in due:
             if self._runtime.runs(self._id, other_slot(slot)):  # otherwise, its start switches
                 self._runtime.switch(self._id, other_slot(slot))
+                _announce_switch(self._root, self._id)
         begun = {slot: replace(each, since=now) for slot, each in due.items()}
         self._save(replace(self.record, draining={**self.record.draining, **begun}))
 
@@ -213,6 +216,13 @@ class Replacement:
     def _save(self, record: AppliedAssignment) -> None:
         StateStore(self._root).save_assignment(self._id, record)
         self.record = record
+
+
+def _announce_switch(root: RootDir, id_: str) -> None:
+    """Tell an operator who is waiting, because the report follows only at the end of the pull."""
+    with suppress(OSError):
+        lines = {*(root.read_if_there(SWITCHED) or b"").splitlines(keepends=True), f"{id_}\n".encode()}
+        root.write(SWITCHED, b"".join(sorted(lines)))
 
 
 def _raise_failure(placement: Placement) -> None:

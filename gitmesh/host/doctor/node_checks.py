@@ -15,7 +15,7 @@ from gitmesh.build_info import read_commit
 from gitmesh.fsops import RootDir
 from gitmesh.host.doctor.examine import Check, DoctorContext, Finding, ok, problem_finding, warning_finding
 from gitmesh.host.node.clock import clock_ahead_hint, clock_behind_message
-from gitmesh.host.node.enrolment import GIT_KEY, is_ssh
+from gitmesh.host.node.enrolment import GIT_KEY
 from gitmesh.host.node.installation import read_installation
 from gitmesh.host.node.memory import is_in_memory
 from gitmesh.host.node.policy import read_policy
@@ -24,6 +24,7 @@ from gitmesh.host.pull.release import release_problems
 from gitmesh.host.pull.rename import current_node_name, other_name_hint
 from gitmesh.host.pull.trust_state import trusted_root
 from gitmesh.host.runtimes.base import SECRETS
+from gitmesh.repo.git.run import is_ssh
 from gitmesh.repo.git.transport import RepoError, ResourceLimits, init_bare, remote_refs, without_credentials
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.documents import FRESH_REF

@@ -7,7 +7,6 @@ import subprocess
 import sys
 from collections.abc import Collection
 from pathlib import Path
-from urllib.parse import urlsplit
 
 from gitmesh import fsops
 from gitmesh.core.model.remotes import KeyRole
@@ -71,18 +70,6 @@ AccuracySec=1s
 [Install]
 WantedBy=timers.target
 """
-
-
-def is_ssh(url: str) -> bool:
-    """Return whether `url` is an ssh remote: `ssh://…` or `user@host:path`."""
-    if "://" in url:
-        return url.startswith("ssh://")
-    return ":" in url.partition("/")[0]
-
-
-def ssh_destination(url: str) -> str:
-    """Return the ssh destination of an ssh remote."""
-    return f"ssh://{urlsplit(url).netloc}" if "://" in url else url.partition(":")[0]
 
 
 def ensure_git_key(root: Path, role: KeyRole = KeyRole.NODE) -> str:

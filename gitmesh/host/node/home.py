@@ -25,6 +25,8 @@ UPGRADE_UNDO = f"{HOME}/upgrade.json"
 """The record from which an interrupted manual upgrade is undone."""
 REPORT_REQUEST = "run/gitmesh/report-request"
 """An operator's request that the next pull report any blocked connections."""
+SWITCHED = "run/gitmesh/switched"
+"""The assignments whose traffic has switched, one on each line. A wait deletes this file, and follows it."""
 
 
 class DamagedStateError(Exception):

@@ -8,12 +8,11 @@ from __future__ import annotations
 from contextlib import suppress
 
 from gitmesh.fsops import RootDir
-from gitmesh.host.node.enrolment import is_ssh, ssh_destination
 from gitmesh.host.node.installation import SOCKETS, Installation
 from gitmesh.host.node.programs import ContainerError, run
 from gitmesh.host.runtimes.sandbox import BASE_SANDBOX
 from gitmesh.host.runtimes.units import description_lines
-from gitmesh.repo.git.run import SSH_KEEPALIVE
+from gitmesh.repo.git.run import SSH_KEEPALIVE, is_ssh, ssh_destination
 
 _SINCE = f"{SOCKETS}/since"
 _RENEW_SECONDS = 3600

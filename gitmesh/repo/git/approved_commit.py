@@ -11,6 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.repo.git.history import changed_paths, files_at
+from gitmesh.repo.git.origin_login import origin_login
 from gitmesh.repo.git.run import environment, git_command_for, query_git, run_detached
 
 _COMMIT = re.compile("[0-9a-f]{40}|[0-9a-f]{64}")
@@ -43,7 +44,7 @@ def fetch_deployed(clone: Path, branch: str) -> bool:
     command = [*git_command_for(clone.absolute()), "fetch", *options, "origin", *refspecs]
     ssh = {name: value for name, value in os.environ.items() if name.startswith(("GIT_SSH", "GIT_SSL"))}
     unasked = {"GIT_ASKPASS": "", "SSH_ASKPASS_REQUIRE": "never"}
-    done = run_detached(command, environment(None) | ssh | unasked, FETCH_SECONDS)
+    done = run_detached(command, environment(None) | ssh | origin_login(clone) | unasked, FETCH_SECONDS)
     # The branch does not exist before the first deployment.
     return done.returncode == 0 or f"couldn't find remote ref refs/heads/{branch}\n" in done.stderr
 

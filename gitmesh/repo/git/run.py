@@ -15,6 +15,7 @@ import signal
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from msgspec import Struct
 
@@ -286,16 +287,24 @@ def _config_arguments(url: str, access: Access) -> list[str]:
 
 
 def _ssh_command(url: str, access: Access) -> str:
-    """Return the shell command for SSH. An operator's settings have the same precedence as in git."""
+    """Return the shell command for SSH."""
     options = shlex.join(["-o", "BatchMode=yes", *SSH_KEEPALIVE, *access.ssh_for(url)])
-    if access.clone is None or is_local(url) or url.startswith(("https://", "http://")):
+    if access.clone is None or not is_ssh(url):
         return f"ssh {options}"
-    command = (
+    from gitmesh.repo.git.shared_login import sharing_options  # lazy: keeps idle pulls fast
+
+    command = user_ssh_command(access.clone)
+    shared = () if access.ssh_for(url) else sharing_options(ssh_destination(url), command)
+    return f"{command} {options} {shlex.join(shared)}"
+
+
+def user_ssh_command(clone: Path) -> str:
+    """Return the shell command with which git runs SSH in an operator's clone."""
+    return (
         os.environ.get("GIT_SSH_COMMAND")
-        or os.fsdecode(query_git(access.clone, "config", "core.sshCommand").stdout).strip()
+        or os.fsdecode(query_git(clone, "config", "core.sshCommand").stdout).strip()
         or shlex.quote(os.environ.get("GIT_SSH") or "ssh")
     )
-    return f"{command} {options}"
 
 
 def _credential_helper_arguments(read: str) -> list[str]:
@@ -309,6 +318,18 @@ def _credential_helper_arguments(read: str) -> list[str]:
 def is_local(url: str) -> bool:
     """Return whether `url` is a local path or a file:// URL."""
     return url.startswith(("/", "./", "../", "file://"))
+
+
+def is_ssh(url: str) -> bool:
+    """Return whether `url` is an ssh remote: `ssh://…` or `user@host:path`."""
+    if "://" in url:
+        return url.startswith("ssh://")
+    return ":" in url.partition("/")[0]
+
+
+def ssh_destination(url: str) -> str:
+    """Return the ssh destination of an ssh remote."""
+    return f"ssh://{urlsplit(url).netloc}" if "://" in url else url.partition(":")[0]
 
 
 def _ulimit_prefix(limits: ResourceLimits) -> list[str]:

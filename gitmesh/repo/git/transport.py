@@ -61,6 +61,7 @@ __all__ = [
     "environment",
     "fetch",
     "init_bare",
+    "is_shallow",
     "push",
     "rebuild",
     "remote_refs",
@@ -171,7 +172,7 @@ def fetch(
         repo,
         remote_url,
         prune=any("*" in source for source in pairs),
-        depth=1 if newest and not _is_shallow(repo) else depth,
+        depth=1 if newest and not is_shallow(repo) else depth,
         limits=limits,
         access=access,
     )
@@ -327,7 +328,7 @@ def _run_fetch(
     return done
 
 
-def _is_shallow(repo: Path) -> bool:
+def is_shallow(repo: Path) -> bool:
     """Return whether the repository has a recent shallow marker.
 
     The server computes deltas between parentless commits only for shallow clients, and only while it has the

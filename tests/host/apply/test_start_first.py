@@ -20,7 +20,7 @@ from gitmesh.host.apply.outcome_log import record_outcomes
 from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment
-from gitmesh.host.node.home import HOME
+from gitmesh.host.node.home import HOME, SWITCHED
 from gitmesh.host.node.pause import pause_assignment, pause_here
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import StateStore
@@ -129,8 +129,10 @@ def test_update_starts_checks_switches_drains_and_stops(node: SwitchingNode, rea
     assert node.pull(2, 100) == ["start web_b"]
     assert node.pull(2, 110) == []
     assert reasons(node.summary) == [Reason.UPDATING]
+    assert not node.root.exists(SWITCHED)
     node.make_unhealthy()
     assert node.pull(2, 120) == ["switch web_b", "stop worker", "start worker"]
+    assert node.root.read(SWITCHED) == f"{ID}\n".encode()
     assert not node.summary.outcomes[0].drifted
     assert not record_operations(lambda: node.pull(2, 149))
     assert reasons(node.summary) == [Reason.UPDATING]

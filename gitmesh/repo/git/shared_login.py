@@ -1,0 +1,103 @@
+"""Share one SSH login per account among all steps of an operator's command, and close it at exit.
+
+After a kill, the login closes once it is idle. Keep the imports light: a login begins before the CLI loads.
+"""
+
+from __future__ import annotations
+
+import atexit
+import os
+import shlex
+import shutil
+import subprocess
+import zlib
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from subprocess import DEVNULL
+from tempfile import mkdtemp
+from threading import Lock
+
+_IDLE_SECONDS = 15
+_EARLY_LOGIN = ("-o", "BatchMode=yes", "-o", "ConnectTimeout=5", "-N")
+_EARLY_LOGIN_SECONDS = 10
+"""How long a step waits for an early login, which a jump host or a hardware key can delay."""
+_lock = Lock()
+_folders: list[Path] = []
+_early_logins: dict[str, subprocess.Popen[bytes]] = {}
+
+
+def sharing_options(host: str, ssh: str = "ssh") -> tuple[str, ...]:
+    """Return the options with which the shell command `ssh` reuses one login to `host`, if it should."""
+    name = _socket_name(host, ssh)
+    if early := _early_logins.get(name):
+        with suppress(subprocess.TimeoutExpired):
+            early.wait(_EARLY_LOGIN_SECONDS)
+        early.terminate()
+    try:
+        folder = _socket_folder()
+    except OSError:
+        return ()
+    if not _is_open(name) and not _may_share(host, ssh):
+        return ()
+    # %C identifies the server, because git's hooks inherit these options and may contact other hosts.
+    path = f"{folder}/{name}-%C"
+    return "-o", "ControlMaster=auto", "-o", f"ControlPersist={_IDLE_SECONDS}", "-o", f"ControlPath={path}"
+
+
+def log_in_early(host: str, options: Sequence[str], ssh: str = "ssh") -> None:
+    """Open the shared login in the background. If that fails, the next step logs in and reports why."""
+    name = _socket_name(host, ssh)
+    if name not in _early_logins and not _is_open(name) and (shared := sharing_options(host, ssh)):
+        arguments = shlex.join([*_EARLY_LOGIN, *options, *shared, "--", host])
+        _early_logins[name] = subprocess.Popen(
+            ["/bin/sh", "-c", f"exec env {ssh} {arguments}"],
+            stdin=DEVNULL,
+            stdout=DEVNULL,
+            stderr=DEVNULL,
+            start_new_session=True,  # BatchMode does not keep a jump host from prompting
+        )
+
+
+def _socket_name(host: str, ssh: str) -> str:
+    """Distinguish aliases and commands, which may log in to one account with different keys."""
+    return f"{zlib.crc32(os.fsencode(f'{ssh} {host}')):08x}"
+
+
+def _is_open(name: str) -> bool:
+    return any(socket for folder in _folders for socket in folder.glob(f"{name}-*"))
+
+
+def _may_share(host: str, ssh: str) -> bool:
+    """Return whether `ssh` is OpenSSH, without the user's own sharing, and without -v.
+
+    With -v, the shared login would keep standard error open.
+    """
+    query = ["/bin/sh", "-c", f"{ssh} -G -- {shlex.quote(host)}"]
+    done = subprocess.run(query, stdin=DEVNULL, capture_output=True, check=False)
+    lines = done.stdout.splitlines()
+    return not done.returncode and not any(
+        each.startswith((b"controlpath ", b"loglevel DEBUG")) for each in lines
+    )
+
+
+def _socket_folder() -> Path:
+    """Return the private folder for sockets. During a long command, a clean-up of /tmp may delete it."""
+    with _lock:
+        if not (_folders and _folders[-1].is_dir() and _folders[-1].stat().st_uid == os.geteuid()):
+            # The default directory on macOS is too long for a socket's path.
+            _folders.append(Path(mkdtemp(prefix="gitmesh-", dir="/tmp")))
+        return _folders[-1]
+
+
+@atexit.register
+def _close_logins() -> None:
+    for early in _early_logins.values():
+        early.terminate()
+        early.wait()
+    for folder in _folders[-1:]:
+        for socket in folder.glob("*"):
+            with suppress(OSError, subprocess.TimeoutExpired):
+                close = ["ssh", "-F", os.devnull, "-S", str(socket), "-O", "exit", "shared"]
+                subprocess.run(close, stdin=DEVNULL, capture_output=True, timeout=2, check=False)
+        shutil.rmtree(folder, ignore_errors=True)

@@ -1,0 +1,156 @@
+"""What `--sync` asks of a real sshd and real git hooks. A script stands in for systemd."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import time
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from gitmesh.app.status import mesh_status
+from gitmesh.app.waiting.poller import Poller
+from gitmesh.host.node.home import SWITCHED
+from gitmesh.repo.git.origin_login import origin_login
+from tests.ci.launchers import install_hooks
+from tests.cli.commands.test_add import write_script
+from tests.cli.commands.test_sync import NOTES
+from tests.real import require
+from tests.repo.sshd import serve
+from tests.world import NODES, World, git
+
+pytestmark = pytest.mark.real
+
+_CONFIG = """\
+Host own
+  ControlPath {folder}/own-socket
+Host *
+  HostName 127.0.0.1
+  Port {port}
+  IdentityFile {folder}/sshd/operator
+  UserKnownHostsFile {folder}/sshd/known_hosts
+"""
+_SESSION = """\
+echo "$SSH_CONNECTION|$SSH_ORIGINAL_COMMAND" >> {folder}/sessions
+PATH={folder}/node:$PATH
+eval "$(printf %s "$SSH_ORIGINAL_COMMAND" | sed 's|/run/gitmesh|{root}&|g')"
+"""
+_SYSTEMCTL = """\
+[ "$1" = start ] || exit 0
+echo pull >> {folder}/pulls
+if [ -e {folder}/switches ]; then
+    echo notes@delphi > {root}/{switched}
+    timeout 30 sh -c 'until grep -q switched {folder}/progress; do sleep 0.1; done' || exit
+    rm {folder}/switches
+fi
+{folder}/gitmesh pull --root {root}
+"""
+
+
+@pytest.fixture
+def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
+    """Return a deployed mesh whose git host and vault are on delphi."""
+    require(os.geteuid() == 0, "other users would need sudo")
+    require(shutil.which("ss"), "ss (iproute2) is needed")
+    for name in ("world", "bin", "node", "accounts"):
+        (tmp_path / name).mkdir()
+    world = World.begin(tmp_path / "world", now=int(time.time()))
+    world.write("modules/notes/module.yaml", NOTES)
+    world.write("assignments/delphi/notes.yaml", "{}\n")
+    place = f"{{repo: {world.bare}, ssh: {tmp_path}/accounts}}"
+    world.write("assignments/delphi/gitmesh-git.yaml", f"holds: [mesh-git]\nplace: {place}\n")
+    world.commit_push()
+    world.deploy()
+    world.pull("delphi")
+    install_hooks(world, tmp_path)
+
+    names = {"folder": tmp_path, "root": world.root("delphi"), "switched": SWITCHED}
+    write_script(tmp_path / "session", _SESSION.format_map(names))
+    write_script(tmp_path / "node/systemctl", _SYSTEMCTL.format_map(names))
+    write_script(tmp_path / "bin/ssh", f'exec {shutil.which("ssh")} -F {tmp_path}/config "$@"')
+    monkeypatch.setenv("PATH", f"{tmp_path}/bin:{os.environ['PATH']}")
+    monkeypatch.delenv("GIT_COMMITTER_DATE")  # it would date the push
+    git(world.mesh, "remote", "set-url", "origin", f"ssh://origin{world.bare}")
+    with serve(tmp_path / "sshd", {"operator": f"exec {tmp_path}/session;"}) as server:
+        (tmp_path / "config").write_text(_CONFIG.format(folder=tmp_path, port=server.port))
+        yield world
+
+
+def release(world: World, value: str) -> str:
+    """Change the service with --sync in a new process, and return the progress."""
+    folder = world.folder.parent
+    for log in ("sessions", "pulls"):
+        (folder / log).write_text("")
+    command = ["set", "notes", f"env.MODE={value}", "--sync", "--format=json", f"--repo={world.mesh}"]
+    with (folder / "progress").open("w") as progress:
+        done = subprocess.run(
+            [sys.executable, "-m", "gitmesh", *command], stdout=subprocess.PIPE, stderr=progress, check=False
+        )
+    assert done.returncode == 0, (done.stdout, (folder / "progress").read_text())
+    assert json.loads(done.stdout)["sync"]["result"] == "healthy"
+    return (folder / "progress").read_text()
+
+
+def test_release_shares_its_logins_and_announces_the_switch(mesh: World, tmp_path: Path) -> None:
+    (tmp_path / "switches").touch()  # the pull continues only after the announcement
+    assert release(mesh, "first").count("switched") == 1
+    # Like an older node, this pull announces nothing. The earlier announcement is still there.
+    assert "switched" not in release(mesh, "second")
+
+    sessions = [each.split("|", 1) for each in (tmp_path / "sessions").read_text().splitlines()]
+    programs = [command.split()[0] for _, command in sessions]
+    logins = {login for login, _ in sessions}
+    assert len(logins) == 2  # one for git, and one for root
+    assert programs[:3] == ["git-upload-pack", "git-receive-pack", "sh"]  # one fetch, and no poll of the hook
+    assert (Counter(programs)["sh"], (tmp_path / "pulls").read_text()) == (2, "pull\n")
+
+    listing = subprocess.check_output(["ss", "-Htn", "state", "established"], text=True)
+    assert not any(f"127.0.0.1:{each.split()[1]} " in listing for each in logins)
+
+
+def test_own_ssh_settings_are_kept(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GIT_SSH_COMMAND", "ssh -4")
+    assert origin_login(mesh.mesh)["GIT_SSH_COMMAND"].startswith("ssh -4 ")
+    for command in ("ssh -S /tmp/own", "ssh -v", "false"):
+        monkeypatch.setenv("GIT_SSH_COMMAND", command)
+        assert not origin_login(mesh.mesh)
+    monkeypatch.delenv("GIT_SSH_COMMAND")
+    git(mesh.mesh, "remote", "set-url", "--push", "origin", "other-key:mesh.git")
+    assert not origin_login(mesh.mesh)
+    git(mesh.mesh, "remote", "set-url", "--push", "origin", "own:mesh.git")
+    git(mesh.mesh, "remote", "set-url", "origin", "own:mesh.git")
+    assert not origin_login(mesh.mesh)
+
+
+@pytest.mark.in_process_git
+def test_polls_fetch_once_and_wake_the_readers_of_new_mail(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = World.begin(tmp_path, now=int(time.time()))
+    world.commit_push()  # a history makes the status cache shallow
+    world.deploy()
+    read = mesh_status.status_reader(world.mesh, inboxes=True)
+    poller = Poller(waker := Mock(busy=()), 1, print)
+
+    def woken_at_once() -> set[str]:
+        waker.reset_mock()
+        inboxes = read().inboxes
+        for node in NODES:
+            poller.wake(node, inputs=inboxes.get(node, 0))
+        return {each.args[0] for each in waker.wake.call_args_list if not each.args[3]}
+
+    woken_at_once()
+    monkeypatch.setattr(mesh_status, "fetch", fetch := Mock(wraps=mesh_status.fetch))
+    # The vault seals the password, the provider confirms it, and the vault relays that.
+    for pulled, reader in (("delphi", "sparta"), ("sparta", "delphi"), ("delphi", "athens")):
+        world.pull(pulled)
+        assert reader in woken_at_once()
+    assert not woken_at_once()
+    assert fetch.call_count == 4
