@@ -149,7 +149,8 @@ def _push_with_retries(base: Base, scratch: Scratch, change: MeshChange) -> tupl
             check_commit(CommittedChange(clone, scratch.start, commit), must_resolve=change.must_resolve)
             return _push_or_propose(base, commit, change)
         except CommitRefusedError:
-            if not skips_fetch:  # otherwise, a later deployment may have confirmed the end of a move
+            # A later deployment of the same commit may have confirmed the end of a move.
+            if not skips_fetch:
                 raise
         except PushFailedError:
             clone.run_git("fetch", "--quiet", "origin")

@@ -11,7 +11,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.repo.git.history import changed_paths, files_at
-from gitmesh.repo.git.origin_login import origin_login
 from gitmesh.repo.git.run import environment, git_command_for, query_git, run_detached
 
 _COMMIT = re.compile("[0-9a-f]{40}|[0-9a-f]{64}")
@@ -39,6 +38,8 @@ def fetch_deployed(clone: Path, branch: str) -> bool:
 
     The fetch is not forced: after origin is restored from a backup, a clone may have the only newer copy.
     """
+    from gitmesh.repo.git.origin_login import origin_login  # imported late because many commands never fetch
+
     options = ("--quiet", "--atomic", "--refmap=", "--no-tags", "--no-write-fetch-head", "--no-auto-gc")
     refspecs = (f"refs/heads/{each}:refs/remotes/origin/{each}" for each in (branch, "main"))
     command = [*git_command_for(clone.absolute()), "fetch", *options, "origin", *refspecs]

@@ -15,8 +15,12 @@ from unittest.mock import Mock
 
 import pytest
 
+from gitmesh.app.publish import publisher
+from gitmesh.app.publish.base import prepare_clone
+from gitmesh.app.publish.commit_check import CommitRefusedError
 from gitmesh.app.status import mesh_status
 from gitmesh.app.waiting.poller import Poller
+from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.host.node.home import SWITCHED
 from gitmesh.repo.git.origin_login import origin_login
 from tests.ci.launchers import install_hooks
@@ -24,7 +28,7 @@ from tests.cli.commands.test_add import write_script
 from tests.cli.commands.test_sync import NOTES
 from tests.real import require
 from tests.repo.sshd import serve
-from tests.world import NODES, World, git
+from tests.world import DATABASE, NODES, World, git
 
 pytestmark = pytest.mark.real
 
@@ -149,8 +153,26 @@ def test_polls_fetch_once_and_wake_the_readers_of_new_mail(
     woken_at_once()
     monkeypatch.setattr(mesh_status, "fetch", fetch := Mock(wraps=mesh_status.fetch))
     # The vault seals the password, the provider confirms it, and the vault relays that.
-    for pulled, reader in (("delphi", "sparta"), ("sparta", "delphi"), ("delphi", "athens")):
-        world.pull(pulled)
-        assert reader in woken_at_once()
+    world.pull("delphi")
+    assert "sparta" in woken_at_once()
+    world.confirm("sparta", {DATABASE: 1})
+    assert woken_at_once() == {"delphi"}
+    world.pull("delphi")
+    assert "athens" in woken_at_once()
     assert not woken_at_once()
     assert fetch.call_count == 4
+
+
+def test_record_is_fetched_again_only_to_confirm_a_refusal(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world.write("assignments/delphi/gitea.yaml", "values: {web.name: other.example.org}\n")
+    world.commit_push()
+    world.deploy()
+    monkeypatch.setattr(publisher, "fetch_deployed", fetch := Mock(wraps=publisher.fetch_deployed))
+    base = prepare_clone(OperatorClone(world.mesh))
+    with pytest.raises(CommitRefusedError):
+        publisher.publish(base, publisher.MeshChange("Break", {"assignments/athens/unknown.yaml": b"{}\n"}))
+    assert fetch.call_count == 1
+    publisher.publish(base, publisher.MeshChange("Note", {"notes.txt": b""}))
+    assert fetch.call_count == 1
