@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import atexit
 import os
-import shlex
 import shutil
 import subprocess
 import zlib
@@ -49,9 +48,8 @@ def log_in_early(host: str, options: Sequence[str], ssh: str = "ssh") -> None:
     """Open the shared login in the background. If that fails, the next step logs in and reports why."""
     name = _socket_name(host, ssh)
     if name not in _early_logins and not _is_open(name) and (shared := sharing_options(host, ssh)):
-        arguments = shlex.join([*_EARLY_LOGIN, *options, *shared, "--", host])
         _early_logins[name] = subprocess.Popen(
-            ["/bin/sh", "-c", f"exec env {ssh} {arguments}"],
+            ["/bin/sh", "-c", f'exec env {ssh} "$@"', "sh", *_EARLY_LOGIN, *options, *shared, "--", host],
             stdin=DEVNULL,
             stdout=DEVNULL,
             stderr=DEVNULL,
@@ -73,7 +71,7 @@ def _may_share(host: str, ssh: str) -> bool:
 
     With -v, the shared login would keep standard error open.
     """
-    query = ["/bin/sh", "-c", f"{ssh} -G -- {shlex.quote(host)}"]
+    query = ["/bin/sh", "-c", f'{ssh} "$@"', "sh", "-G", "--", host]
     done = subprocess.run(query, stdin=DEVNULL, capture_output=True, check=False)
     lines = done.stdout.splitlines()
     return not done.returncode and not any(
