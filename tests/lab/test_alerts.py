@@ -141,7 +141,9 @@ def subtract(machine: Machine, file: str, path: str, seconds: int) -> None:
 def lower_memory(machine: Machine) -> None:
     """Show the machine a full memory. The real figures are the host's."""
     machine.write("etc/meminfo", "MemTotal: 8000000 kB\nMemFree: 200000 kB\nMemAvailable: 200000 kB\n")
-    machine.shell("mount --bind /etc/meminfo /proc/meminfo && systemctl start gitmesh.service")
+    machine.shell("mount --bind /etc/meminfo /proc/meminfo")
+    for _ in range(2):  # the first start may only join a pull that has already measured
+        machine.run("systemctl", "start", "gitmesh.service", within=300)
     subtract(machine, f"/{STATE_FILE}", "['memory-low-since']", MEMORY_WARN_SECONDS)
 
 
