@@ -73,9 +73,9 @@ class EditCommand(Struct, frozen=True):
         meta.update({PROPOSING: True, SYNCING: sync})
         with report_errors_as(self.form):
             clone = OperatorClone(open_settings(self.options["repo"]).folder)
-            if sync and not pr:
-                log_in_to_git_host(clone.folder)
             base, change, document = self._edit(clone, pr=pr)
+            if sync and not pr:  # after the fetch, so that an agent or a hardware key asks once at a time
+                log_in_to_git_host(clone.folder)
             # --pr alone may propose a refused change, which later commits on its branch complete.
             proposal = self._publish(base, replace(change, must_resolve=sync, pull_request=pr), sync=sync)
             # Imported while the git host deploys.

@@ -12,7 +12,7 @@ import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from pathlib import Path
 from typing import NoReturn
 
@@ -56,7 +56,9 @@ def parse_plain_pull(arguments: Sequence[str]) -> tuple[Path, str] | None:
 
 def _begin_login(arguments: Sequence[str]) -> None:
     """Log in to origin while a deploying command loads, because both take about as long."""
-    deploys = "--sync" in arguments or arguments[:1] in (["add"], ["release"], ["sync"])
+    arguments = list(takewhile("--".__ne__, arguments))  # the rest may be a container's command
+    adds = len(arguments) > 1 and arguments[0] == "add" and not arguments[1].startswith("-")
+    deploys = "--sync" in arguments or adds or arguments[:1] in (["release"], ["sync"])
     if not deploys or {"-h", "--help"}.intersection(arguments):
         return
     words = [part for each in arguments for part in each.split("=", 1)]

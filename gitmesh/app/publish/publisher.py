@@ -136,7 +136,8 @@ def _push_with_retries(base: Base, scratch: Scratch, change: MeshChange) -> tupl
     deploy_branch = open_settings(clone.folder).mesh.branch
     # The check needs the current record. If the clone has that of main, a push reveals any newer main.
     is_direct = base.branch == "main" and not change.pull_request
-    skips_fetch = is_direct and approved_commit(clone.folder, deploy_branch) == base.start
+    approved = approved_commit(clone.folder, deploy_branch)
+    skips_fetch = is_direct and approved == base.start and clone.is_ancestor(upstream, base.start)
     attempts_left = _PUSH_ATTEMPTS
     while True:
         attempts_left -= 1

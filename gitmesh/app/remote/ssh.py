@@ -14,7 +14,7 @@ from typing import IO
 from gitmesh.app.errors import CommandError
 from gitmesh.app.remote.access import HERE, Route, missing_ssh_errors
 from gitmesh.core.model.format_versions import can_read
-from gitmesh.repo.git.shared_login import sharing_options
+from gitmesh.repo.git.shared_login import early_errors, sharing_options
 
 KEY_ONLY = (
     *("-o", "PasswordAuthentication=no", "-o", "KbdInteractiveAuthentication=no"),
@@ -112,6 +112,12 @@ def root_command(route: Route, words: Sequence[str], options: Sequence[str]) -> 
     announced = ["sh", "-c", f'echo {_STARTED} >&2; exec "$@"', "sh", *words]
     shared = () if route.host == HERE else sharing_options(route.host)
     return _command(route, announced, (*options, *shared), sudo="sudo -n")
+
+
+def check_early_login(route: Route) -> None:
+    """Raise `SshError` if the host has rejected the key already, because fail2ban counts every attempt."""
+    if _KEY_REJECTED.encode() in (errors := early_errors(route.host)):
+        check_login(route, _SSH_FAILED, errors)
 
 
 def check_login(route: Route, code: int, stderr: bytes, stdout: bytes = b"") -> None:

@@ -9,7 +9,6 @@ import re
 import shlex
 from collections.abc import Hashable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from functools import cache, partial
 from subprocess import DEVNULL, PIPE, Popen
 from tempfile import TemporaryFile
@@ -18,7 +17,14 @@ from time import monotonic
 from typing import IO
 
 from gitmesh.app.remote.access import route_in
-from gitmesh.app.remote.ssh import MAX_CONNECTIONS, NO_PROMPTS, SshError, check_login, root_command
+from gitmesh.app.remote.ssh import (
+    MAX_CONNECTIONS,
+    NO_PROMPTS,
+    SshError,
+    check_early_login,
+    check_login,
+    root_command,
+)
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.controller_job import CONTROLLER_UNITS
 from gitmesh.host.node.enrolment import SERVICE, START_PULL
@@ -50,6 +56,7 @@ class Waker:
         self.busy: set[str] = set()
         self.switched: list[str] = []
         self._followed: set[str] = set()
+        self._hook_errors: dict[str, SshError] = {}
         self._route = cache(partial(route_in, checkout))
         self._ended: dict[tuple[str, str, Hashable], float] = {}
         self._children: dict[str, Popen[bytes]] = {}
@@ -67,11 +74,15 @@ class Waker:
     def await_hook(self, node: str, repo: str, seconds: int) -> bool:
         """Return whether the hook of the node's bare repository ends its deployment within `seconds`."""
         lock = shlex.quote(f"{repo}/gitmesh/lock")
-        with suppress(SshError, OSError):
+        try:
             # Given a path, flock would create a missing file for root, which the hook could not open.
             self._run_as_root(node, f"flock --shared --wait {seconds} 0 < {lock}")
-            return True
-        return False
+        except SshError as error:
+            self._hook_errors[node] = error  # reported only if the node is woken
+            return False
+        except OSError:
+            return False
+        return True
 
     def wait(self, seconds: float) -> None:
         """Sleep for `seconds`, or until a script ends or traffic switches."""
@@ -102,8 +113,11 @@ class Waker:
             self._changed.set()
 
     def _run_as_root(self, node: str, script: str) -> None:
+        if node in self._hook_errors:
+            raise self._hook_errors[node]
         route = self._route(node)
         command = root_command(route, ["sh", "-c", script], (*NO_PROMPTS, *SSH_KEEPALIVE))
+        check_early_login(route)
         # A shared connection would keep a pipe open after the client is terminated.
         with TemporaryFile() as errors:
             with self._lock:

@@ -25,7 +25,7 @@ def origin_login(clone: Path) -> dict[str, str]:
 def log_in_to_origin(clone: Path) -> None:
     """Begin the login in the background, if origin uses SSH."""
     if host := _origin_host(clone):
-        log_in_early(host, _LOGIN, user_ssh_command(clone))
+        log_in_early(host, _LOGIN, user_ssh_command(clone), cwd=clone)  # where git finds a relative key
 
 
 def _origin_host(clone: Path) -> str | None:

@@ -289,12 +289,13 @@ def _config_arguments(url: str, access: Access) -> list[str]:
 def _ssh_command(url: str, access: Access) -> str:
     """Return the shell command for SSH."""
     options = shlex.join(["-o", "BatchMode=yes", *SSH_KEEPALIVE, *access.ssh_for(url)])
-    if access.clone is None or not is_ssh(url):
+    if access.clone is None or is_local(url) or url.startswith(("https://", "http://")):
         return f"ssh {options}"
     from gitmesh.repo.git.shared_login import sharing_options  # lazy: keeps idle pulls fast
 
     command = user_ssh_command(access.clone)
-    shared = () if access.ssh_for(url) else sharing_options(ssh_destination(url), command)
+    may_share = is_ssh(url) and not access.ssh_for(url)
+    shared = sharing_options(ssh_destination(url), command) if may_share else ()
     return f"{command} {options} {shlex.join(shared)}"
 
 

@@ -14,16 +14,19 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from subprocess import DEVNULL
-from tempfile import mkdtemp
+from tempfile import TemporaryFile, mkdtemp
 from threading import Lock
+from typing import IO
 
 _IDLE_SECONDS = 15
+_SHARING = ("-o", "ControlMaster=auto", "-o", f"ControlPersist={_IDLE_SECONDS}")
 _EARLY_LOGIN = ("-o", "BatchMode=yes", "-o", "ConnectTimeout=5", "-N")
 _EARLY_LOGIN_SECONDS = 10
 """How long a step waits for an early login, which a jump host or a hardware key can delay."""
 _lock = Lock()
 _folders: list[Path] = []
 _early_logins: dict[str, subprocess.Popen[bytes]] = {}
+_early_errors: dict[str, IO[bytes]] = {}
 
 
 def sharing_options(host: str, ssh: str = "ssh") -> tuple[str, ...]:
@@ -41,20 +44,30 @@ def sharing_options(host: str, ssh: str = "ssh") -> tuple[str, ...]:
         return ()
     # %C identifies the server, because git's hooks inherit these options and may contact other hosts.
     path = f"{folder}/{name}-%C"
-    return "-o", "ControlMaster=auto", "-o", f"ControlPersist={_IDLE_SECONDS}", "-o", f"ControlPath={path}"
+    return *_SHARING, "-o", f"ControlPath={path}"
 
 
-def log_in_early(host: str, options: Sequence[str], ssh: str = "ssh") -> None:
+def log_in_early(host: str, options: Sequence[str], ssh: str = "ssh", cwd: Path | None = None) -> None:
     """Open the shared login in the background. If that fails, the next step logs in and reports why."""
     name = _socket_name(host, ssh)
     if name not in _early_logins and not _is_open(name) and (shared := sharing_options(host, ssh)):
+        _early_errors[name] = TemporaryFile()  # noqa: SIM115 - closed at exit
         _early_logins[name] = subprocess.Popen(
             ["/bin/sh", "-c", f'exec env {ssh} "$@"', "sh", *_EARLY_LOGIN, *options, *shared, "--", host],
             stdin=DEVNULL,
             stdout=DEVNULL,
-            stderr=DEVNULL,
+            stderr=_early_errors[name],
+            cwd=cwd,
             start_new_session=True,  # BatchMode does not keep a jump host from prompting
         )
+
+
+def early_errors(host: str) -> bytes:
+    """Return the messages of a failed early login to `host`. Call `sharing_options` first, which waits."""
+    name = _socket_name(host, "ssh")
+    if name not in _early_logins or not _early_logins[name].returncode or _is_open(name):
+        return b""
+    return os.pread(_early_errors[name].fileno(), 1 << 16, 0)
 
 
 def _socket_name(host: str, ssh: str) -> str:
@@ -71,12 +84,21 @@ def _may_share(host: str, ssh: str) -> bool:
 
     With -v, the shared login would keep standard error open.
     """
-    query = ["/bin/sh", "-c", f'{ssh} "$@"', "sh", "-G", "--", host]
+    own = _settings(host, ssh)
+    if own is None or b"controlpath" in own or own.get(b"loglevel", b"").startswith(b"DEBUG"):
+        return False
+    if ssh == "ssh":
+        return True
+    # The command's own options take precedence, and `-S none` would keep an early login in the foreground.
+    shared = _settings(host, ssh, *_SHARING, "-o", "ControlPath=/probe") or {}
+    found = [shared.get(each) for each in (b"controlmaster", b"controlpersist", b"controlpath")]
+    return found == [b"auto", b"%d" % _IDLE_SECONDS, b"/probe"]
+
+
+def _settings(host: str, ssh: str, *options: str) -> dict[bytes, bytes] | None:
+    query = ["/bin/sh", "-c", f'{ssh} "$@"', "sh", "-G", *options, "--", host]
     done = subprocess.run(query, stdin=DEVNULL, capture_output=True, check=False)
-    lines = done.stdout.splitlines()
-    return not done.returncode and not any(
-        each.startswith((b"controlpath ", b"loglevel DEBUG")) for each in lines
-    )
+    return None if done.returncode else dict(each.partition(b" ")[::2] for each in done.stdout.splitlines())
 
 
 def _socket_folder() -> Path:
@@ -90,9 +112,10 @@ def _socket_folder() -> Path:
 
 @atexit.register
 def _close_logins() -> None:
-    for early in _early_logins.values():
+    for name, early in _early_logins.items():
         early.terminate()
         early.wait()
+        _early_errors[name].close()
     for folder in _folders[-1:]:
         for socket in folder.glob("*"):
             with suppress(OSError, subprocess.TimeoutExpired):

@@ -10,18 +10,24 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
 from gitmesh.app.publish import publisher
 from gitmesh.app.publish.base import prepare_clone
 from gitmesh.app.publish.commit_check import CommitRefusedError
+from gitmesh.app.remote.waker import Waker
 from gitmesh.app.status import mesh_status
+from gitmesh.app.waiting.after_push import log_in_to_git_host
 from gitmesh.app.waiting.poller import Poller
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.cli import entry_point
 from gitmesh.host.node.home import SWITCHED
+from gitmesh.repo.git import shared_login
 from gitmesh.repo.git.origin_login import origin_login
 from tests.ci.launchers import install_hooks
 from tests.cli.commands.test_add import write_script
@@ -122,7 +128,7 @@ def test_release_shares_its_logins_and_announces_the_switch(mesh: World, tmp_pat
 def test_own_ssh_settings_are_kept(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GIT_SSH_COMMAND", "ssh -4")
     assert origin_login(mesh.mesh)["GIT_SSH_COMMAND"].startswith("ssh -4 ")
-    for command in ("ssh -S /tmp/own", "ssh -v", "false"):
+    for command in ("ssh -S /tmp/own", "ssh -S none", "ssh -o ControlMaster=no", "ssh -v", "false"):
         monkeypatch.setenv("GIT_SSH_COMMAND", command)
         assert not origin_login(mesh.mesh)
     monkeypatch.delenv("GIT_SSH_COMMAND")
@@ -131,6 +137,62 @@ def test_own_ssh_settings_are_kept(mesh: World, monkeypatch: pytest.MonkeyPatch)
     git(mesh.mesh, "remote", "set-url", "--push", "origin", "own:mesh.git")
     git(mesh.mesh, "remote", "set-url", "origin", "own:mesh.git")
     assert not origin_login(mesh.mesh)
+
+
+def test_rejected_login_is_not_repeated(mesh: World, tmp_path: Path) -> None:
+    config = tmp_path / "config"
+    config.write_text(f"Host delphi\n  PubkeyAuthentication no\n{config.read_text()}")
+    ssh = tmp_path / "bin/ssh"
+    ssh.write_text(ssh.read_text().replace("exec ", f'echo "$*" >> {tmp_path}/calls; exec '))
+
+    def attempts() -> int:
+        calls = (tmp_path / "calls").read_text().splitlines()
+        return sum("-- delphi" in each and not each.startswith("-G") for each in calls)
+
+    def wake(*, awaits_hook: bool) -> None:
+        with closing(Waker(open_mesh(mesh.mesh))) as waker:
+            if awaits_hook:
+                assert not waker.await_hook("delphi", str(mesh.bare), 1)
+                assert not waker.unreachable
+            waker.wake("delphi")
+            waker.wait(30)
+            assert waker.unreachable.keys() == {"delphi"}
+
+    wake(awaits_hook=True)
+    assert attempts() == 1
+    with patch.dict(shared_login._early_logins):
+        log_in_to_git_host(mesh.mesh)
+        wake(awaits_hook=False)
+    assert attempts() == 2
+
+
+@pytest.mark.parametrize(
+    ("command", "logs_in"),
+    [("add notes", True), ("set a b=c --sync", True), ("add", False), ("exec notes -- run --sync", False)],
+)
+def test_only_deploying_commands_log_in_early(
+    command: str, logs_in: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "mesh.yaml").touch()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("gitmesh.repo.git.origin_login.log_in_to_origin", log_in := Mock())
+    entry_point._begin_login(command.split())
+    assert log_in.called == logs_in
+
+
+def test_record_is_fetched_if_the_clone_knows_a_newer_main(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world.write("assignments/delphi/gitea.yaml", "values: {web.name: other.example.org}\n")
+    world.commit_push()
+    world.deploy()
+    base = prepare_clone(OperatorClone(world.mesh))
+    world.write("notes.txt", "")
+    world.commit_push()
+    git(world.mesh, "reset", "--quiet", "--hard", base.commit)
+    monkeypatch.setattr(publisher, "fetch_deployed", fetch := Mock(wraps=publisher.fetch_deployed))
+    publisher.publish(base, publisher.MeshChange("Note", {"other.txt": b""}))
+    assert fetch.call_count == 1
 
 
 @pytest.mark.in_process_git
