@@ -12,7 +12,7 @@ from gitmesh.host.node.installation import SOCKETS, Installation
 from gitmesh.host.node.programs import ContainerError, run
 from gitmesh.host.runtimes.sandbox import BASE_SANDBOX
 from gitmesh.host.runtimes.units import description_lines
-from gitmesh.repo.git.run import SSH_KEEPALIVE, is_ssh, ssh_destination
+from gitmesh.repo.git.run import SHARED_GIT_LOGIN, is_ssh, ssh_destination
 
 _SINCE = f"{SOCKETS}/since"
 _RENEW_SECONDS = 3600
@@ -53,5 +53,6 @@ def _start_ssh_master(unit: str, host: str, installation: Installation) -> None:
     run(
         *("systemd-run", "--quiet", "--collect", f"--unit={unit}"),
         *(f"--property={key}={value}" for key, value in properties),
-        *("ssh", "-o", "BatchMode=yes", *SSH_KEEPALIVE, *installation.access().ssh, "-M", "-N", "--", host),
+        *("ssh", "-o", "BatchMode=yes", *SHARED_GIT_LOGIN, *installation.access().ssh),
+        *("-M", "-N", "--", host),
     )

@@ -6,11 +6,8 @@ import os
 import shlex
 from pathlib import Path
 
-from gitmesh.repo.git.run import SSH_KEEPALIVE, is_ssh, query_git, ssh_destination, user_ssh_command
+from gitmesh.repo.git.run import SHARED_GIT_LOGIN, is_ssh, query_git, ssh_destination, user_ssh_command
 from gitmesh.repo.git.shared_login import log_in_early, sharing_options
-
-_LOGIN = (*SSH_KEEPALIVE, "-o", "SendEnv=GIT_PROTOCOL")
-"""A shared login keeps its first options. It must notice a lost server, and pass on git's protocol."""
 
 
 def origin_login(clone: Path) -> dict[str, str]:
@@ -18,14 +15,15 @@ def origin_login(clone: Path) -> dict[str, str]:
     if host := _origin_host(clone):
         command = user_ssh_command(clone)
         if shared := sharing_options(host, command):
-            return {"GIT_SSH_COMMAND": f"{command} {shlex.join([*_LOGIN, *shared])}"}
+            return {"GIT_SSH_COMMAND": f"{command} {shlex.join([*SHARED_GIT_LOGIN, *shared])}"}
     return {}
 
 
 def log_in_to_origin(clone: Path) -> None:
     """Begin the login in the background, if origin uses SSH."""
     if host := _origin_host(clone):
-        log_in_early(host, _LOGIN, user_ssh_command(clone), cwd=clone)  # where git finds a relative key
+        # Git resolves the path of a key in the clone.
+        log_in_early(host, SHARED_GIT_LOGIN, user_ssh_command(clone), cwd=clone)
 
 
 def _origin_host(clone: Path) -> str | None:

@@ -45,6 +45,8 @@ _ISOLATION_VARIABLES = (
 """The environment variables that hide the user's git configuration."""
 SSH_KEEPALIVE = ("-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=3")
 """Options that make ssh disconnect from a server that is unresponsive for 20 seconds."""
+SHARED_GIT_LOGIN = (*SSH_KEEPALIVE, "-o", "SendEnv=GIT_PROTOCOL")
+"""A shared login keeps its first options. It must notice a lost server, and pass on git's protocol."""
 
 
 def git_command_for(path: Path) -> list[str]:
