@@ -9,7 +9,7 @@ import re
 import shutil
 import subprocess
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from datetime import date
 from hashlib import sha256
@@ -92,6 +92,7 @@ class RemoteImage(PartialStruct, frozen=True):
 
 Images = Mapping[str, RemoteImage]
 """Images by full name, such as `docker.io/library/nginx:1.27`."""
+_running_lookups: dict[tuple[str, int], Future[RemoteImage]] = {}
 
 
 def full_image_name(image: str) -> str:
@@ -134,7 +135,22 @@ def inspect_images(
 
 
 def inspect(image: str, registries: Mapping[str, Registry]) -> RemoteImage:
-    """Fetch the current metadata for a full image name. Raises `RegistryError`."""
+    """Fetch the current metadata for a full image name. Raises `RegistryError`.
+
+    Threads that ask at the same time, as for a container and its job, share one lookup.
+    """
+    key, own = (image, id(registries)), Future[RemoteImage]()
+    if (lookup := _running_lookups.setdefault(key, own)) is own:
+        try:
+            own.set_result(_inspect(image, registries))
+        except BaseException as error:  # `result` raises it in every thread
+            own.set_exception(error)
+        finally:
+            del _running_lookups[key]
+    return lookup.result()
+
+
+def _inspect(image: str, registries: Mapping[str, Registry]) -> RemoteImage:
     name, _, pinned = image.partition("@")
     repository = name.rpartition(":")[0]
     # skopeo takes a tag or a digest, and not both.

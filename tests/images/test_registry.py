@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import time
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 from gitmesh.core.model.mesh import Registry
+from gitmesh.images import registry as queries
 from gitmesh.images.registry import RegistryError, RemoteImage, full_image_name, inspect, inspect_images
 from tests.composefile.drafts import template_mesh
 from tests.images.local_registry import serving
@@ -28,6 +32,25 @@ def test_inspect_returns_digest_and_config_for_any_architecture(tmp_path, built)
             inspect(names[1], {})
         with pytest.raises(RegistryError, match="is not a valid image name"):
             inspect(f"{registry.address}/A/b:1", {})
+
+
+@pytest.mark.real
+def test_simultaneous_lookups_share_their_queries(tmp_path, monkeypatch):
+    run, calls = queries._run_skopeo, []
+
+    def run_slowly(*arguments):
+        calls.append(arguments)
+        time.sleep(0.3)
+        return run(*arguments)
+
+    monkeypatch.setattr(queries, "_run_skopeo", run_slowly)
+    with serving(tmp_path) as registry, ThreadPoolExecutor(2) as pool:
+        name, settings = f"{registry.address}/a/b:1", {}
+        for lookup in [pool.submit(inspect, name, settings) for _ in range(2)]:
+            assert isinstance(lookup.exception(), queries.MissingImageError)
+        digest = registry.push("a/b:1", ("amd64",))  # no result outlasts its lookup
+        assert [each.digest for each in pool.map(inspect, [name] * 2, [settings] * 2)] == [digest] * 2
+    assert len(calls) == 1 + 2
 
 
 @pytest.mark.real
