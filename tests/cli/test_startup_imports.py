@@ -45,6 +45,19 @@ def test_default_help_imports_no_command() -> None:
     assert not modules_of("--help") & {*HEAVY, "gitmesh.cli.commands", "gitmesh.core", "msgspec"}
 
 
+@pytest.mark.parametrize(
+    ("module", "unneeded"),
+    [
+        ("app.publish.edit_scope", "gitmesh.core.plan.mesh_plan"),
+        ("cli.commands.add", "cryptography"),
+        ("cli.commands.image", "gitmesh.app.status.mesh_status"),
+    ],
+)
+def test_slow_imports_do_not_delay_a_push(module: str, unneeded: str) -> None:
+    program = f"import sys, gitmesh.{module}; print(*sys.modules)"
+    assert unneeded not in subprocess.check_output([sys.executable, "-c", program], text=True).split()
+
+
 @pytest.mark.integration
 def test_status_and_list_avoid_heavy_imports(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     world = healthy_world(tmp_path, monkeypatch)

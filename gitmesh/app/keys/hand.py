@@ -9,7 +9,6 @@ from typing import IO
 
 from gitmesh.app.edits.save_edits import MeshEdit, exposed_input_warnings
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean, not_found_error
-from gitmesh.app.keys.certificate import prepare_certificate
 from gitmesh.app.keys.dns_credentials import DnsCredentialsError, is_dns_credentials, prepare_dns_credentials
 from gitmesh.app.keys.recipients import handed_recipients, load_current_roots
 from gitmesh.app.workspace.arguments import require_assignment
@@ -64,6 +63,8 @@ def hand_secret(
             raise RefusedError(f"{name}: {error}") from None
     _check_contracts(name, value, readers)
     _check_formats(checkout, value, readers)
+    from gitmesh.app.keys.certificate import prepare_certificate  # imported late: it loads cryptography
+
     value, certificate_notes = prepare_certificate(checkout.resolve()[0], readers, value)
     path = f"handed/{name}.yaml"
     changes = {path: _encrypt(name, value, to), **_repair_sops_rules(checkout, root)}

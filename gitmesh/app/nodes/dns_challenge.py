@@ -36,7 +36,7 @@ def read_dns_account(domain: str, provider: str | None, file: Path | None) -> Dn
     """Return the account that the options describe, or None if both are absent. Raises `UsageError`."""
     if provider is None and file is None:
         return None
-    from gitmesh.app.keys.hand import read_secret_file  # imported late because it loads cryptography
+    from gitmesh.app.keys.hand import read_secret_file  # imported late because a wait does not need it
 
     if provider is None or file is None:
         raise UsageError(f"pass both --dns-provider and --dns-credentials\n{CREDENTIALS_HELP}")

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from gitmesh.app.checks.git_hints import mesh_files_among
-from gitmesh.app.checks.plan import UnresolvedCommitError, plan_checkout
 from gitmesh.app.edits.save_edits import COMMIT_AND_SYNC, WriteLog
 from gitmesh.app.errors import CommandError
 from gitmesh.app.publish.base import prepare_clone
@@ -70,6 +69,9 @@ def affected_services(clone: OperatorClone, paths: Collection[str]) -> list[str]
     """Return the assignments that HEAD changes by editing `paths`, or [] if the whole mesh is concerned."""
     if not paths or not all(path.startswith(_SERVICE_FOLDERS) for path in paths):
         return []
+    # Imported late, so that it loads while the git host deploys.
+    from gitmesh.app.checks.plan import UnresolvedCommitError, plan_checkout
+
     try:
         change = plan_checkout(open_mesh(clone.folder, "HEAD"), "HEAD^")
     except UnresolvedCommitError:  # the commit fixes a refused main, so it releases earlier changes too

@@ -1,6 +1,6 @@
 """Name a change's branch, and open or find its pull request.
 
-The forge's HTTP client is imported late, because a direct push does not need it.
+The forge's HTTP client and the planner are imported late, because a direct push needs neither.
 """
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from gitmesh.app.checks.plan import UnresolvedCommitError, plan_checkout
 from gitmesh.app.errors import CommandError
 from gitmesh.app.publish.committed_change import CommittedChange, Recogniser
 from gitmesh.app.workspace.checkout import open_mesh
@@ -19,8 +18,6 @@ from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.repo.git.run import RepoError
-from gitmesh.report import markdown
-from gitmesh.report.plan_markdown import as_markdown
 
 _DIGEST_LENGTH = 7
 
@@ -130,6 +127,10 @@ def _was_squashed(change: CommittedChange) -> bool:
 
 def _plan_body(folder: Path, branch: str) -> str:
     """Return a pushed branch's plan or refusals as Markdown. It names the commit, since more may follow."""
+    from gitmesh.app.checks.plan import UnresolvedCommitError, plan_checkout
+    from gitmesh.report import markdown
+    from gitmesh.report.plan_markdown import as_markdown
+
     # A single-branch clone does not track the branches that it pushes.
     tip = git_output(folder, "rev-parse", "--verify", f"refs/remotes/origin/{branch}") or branch
     try:

@@ -36,6 +36,7 @@ from gitmesh.app.release.target import (
     released_lines,
     released_services,
 )
+from gitmesh.app.waiting.after_push import log_in_to_git_host
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
@@ -124,6 +125,8 @@ class _Release(Struct, frozen=True):
             raise CommandError(f"{request.service.name} was moved or removed during the build", "git log")
         changes = self._pin(head, self._lines(head, pin_owners(head, services)), upload, image.tag, digest)
         title = f"Release {request.service.name} {image.tag}"
+        if not request.service.pull_request:
+            log_in_to_git_host(self.clone.folder)
         proposal = publish(base, MeshChange(title, changes, pull_request=request.service.pull_request))
         if proposal:
             self._keep_proposed(upload, image, proposal)

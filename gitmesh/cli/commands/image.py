@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from gitmesh.app.edits.image_edits import unset_images
 from gitmesh.app.edits.save_edits import name_change, next_step, write_changes
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.images.promotion import select_for_promotion
 from gitmesh.app.images.updates import (
     ImageLookups,
     ImageReach,
@@ -157,6 +156,8 @@ def set_tag(
         if tag is not None:
             lines, lookup = select_for_tag(before, module, tag, containers)
         elif source is not None:
+            from gitmesh.app.images.promotion import select_for_promotion  # imported late: it loads status
+
             lines, lookup = select_for_promotion(before, module, source, containers)
         else:
             edit = unset_images(before, module, containers)
