@@ -188,11 +188,12 @@ class InstalledUnits:
             return None if match is None else match[1]
         return None
 
-    def reload_units(self, declared_images: Mapping[str, Collection[str]]) -> None:
+    def reload_units(self, declared_images: Mapping[str, Collection[str]], *, has_switched: bool) -> None:
         """Install the boot unit and scripts, make systemd read changed unit files, and start timers.
 
         Removed units are stopped, and their networks and volumes are deleted. Images that no unit names
-        expire, except `declared_images`, which maps images to their users.
+        expire, except `declared_images`, which maps images to their users. If this pull `has_switched`
+        traffic, the new list of units to start at boot waits for the old slot's removal or the next pull.
         """
         in_shell = (start_guard, boot_secrets, job_results, job_condition, init_job_rerun)
         scripts = {each.SCRIPT: each.TEXT.encode() for each in in_shell}
@@ -212,7 +213,8 @@ class InstalledUnits:
                 removed_legacy = True
         before, marks = self._load_marks(), dict(self._current_marks())
         units = {unit_name_of_file(path) for path in marks} - {""}
-        if removed_legacy or before != marks:
+        can_wait = has_switched and _without_boot_lists(before or {}) == _without_boot_lists(marks)
+        if removed_legacy or (before != marks and not can_wait):
             if removed_legacy or before is None or _needs_reload(before, marks):
                 self._reload_and_prune(before or {}, units)
                 needed = {**dict.fromkeys(self._images_in(marks), ()), **declared_images}
@@ -269,19 +271,17 @@ class InstalledUnits:
 
 
 def _needs_reload(before: Mapping[str, list[int]], marks: Mapping[str, list[int]]) -> bool:
-    """Return False for the two changes of a start-first update that are not worth delaying it for a reload.
-
-    systemd reads the new slot's service on demand, unless Quadlet must generate it. The list of units to
-    start at boot changes with the switch, and is reloaded when the old slot is removed.
-    """
-    if before.keys() - marks.keys():
+    """Return False if the only changes are new services, such as a slot's, that systemd reads on demand."""
+    added = sorted(marks.keys() - before.keys())
+    if any(marks.get(path) != before[path] for path in before):
         return True
-    changed = [path for path, mark in marks.items() if before.get(path) != mark]
-    if all(path in before and path.startswith(f"{BOOT_DROP_INS}/") for path in changed):
-        return False
-    if all(path not in before and _PLAIN_SERVICE.fullmatch(path) for path in changed):
-        return not all(loads_on_demand(unit_name_of_file(path)) for path in changed)
-    return True
+    if not all(map(_PLAIN_SERVICE.fullmatch, added)):  # Quadlet, for example, runs only in a reload
+        return True
+    return not all(loads_on_demand(unit_name_of_file(path)) for path in added)
+
+
+def _without_boot_lists(marks: Mapping[str, list[int]]) -> dict[str, list[int]]:
+    return {path: mark for path, mark in marks.items() if not path.startswith(f"{BOOT_DROP_INS}/")}
 
 
 def unit_files(root: RootDir, mesh: str = "", name: str = "") -> Iterator[str]:

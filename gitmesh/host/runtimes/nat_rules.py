@@ -33,11 +33,12 @@ GUARD_CHAIN = "published"
 """A chain that is never empty."""
 
 
-def lacks_guard_rules(root: Path = Path("/")) -> bool:
+def lacks_guard_rules() -> bool:
     """Return whether the guard is installed but its rules are gone. Raises `ContainerError`."""
-    return (root / GUARD_SCRIPT).exists() and "accept" not in run(
-        "nft", "list", "chain", "inet", GUARD_TABLE, GUARD_CHAIN
-    ).stdout
+    return (
+        Path("/", GUARD_SCRIPT).exists()
+        and "accept" not in run("nft", "list", "chain", "inet", GUARD_TABLE, GUARD_CHAIN).stdout
+    )
 
 
 class NatClient(Struct, frozen=True):

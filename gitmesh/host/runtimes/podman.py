@@ -249,7 +249,7 @@ class PodmanRuntime:
     def reload_units(self) -> None:
         """Reload systemd if a unit was added, changed or removed."""
         # A stopped service has no units, and a later group's are not written yet.
-        self._units.reload_units(declared_images(self._declaration))
+        self._units.reload_units(declared_images(self._declaration), has_switched=bool(self._replaced_slots))
 
     # --- current state ---------------------------------------------------------------------------------
 

@@ -11,6 +11,7 @@ do, because programs such as nginx resolve names only at start.
 from __future__ import annotations
 
 import shutil
+import socket
 from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import sha256
@@ -85,7 +86,7 @@ END
 nft -f $rules.new
 mv $rules.new $rules
 after=$(nft list table inet {table})
-{{ cat "$0"; echo "$after"; }} >$rules.loaded
+{{ echo "$bridge"; cat "/sys/class/net/$bridge/ifindex" "$0"; echo "$after"; }} >$rules.loaded
 test "$before" = "$after" || echo "forwarding traffic to {container}"
 """
 _ADDRESSES = (
@@ -166,13 +167,18 @@ def load_rules(assignment: str, slot: str, container: str) -> bool:
 
 
 def are_rules_loaded(root: RootDir, assignment: str, network: str, slot: str, address: str) -> bool:
-    """Return whether the kernel has exactly the rules that the current script loaded for this `address`."""
+    """Return whether the kernel has exactly the rules that the current script loaded for this `address`.
+
+    The bridge must also be the same, because `podman network reload` replaces it and drops its settings.
+    """
     table = _table(network, slot)
     script = root.read_if_there(script_path(assignment, slot)) or b""
-    loaded = root.read_if_there(f"{SWITCH_RULES}/{table}.nft.loaded")
-    with suppress(ContainerError):  # the script reports the cause
+    loaded = root.read_if_there(f"{SWITCH_RULES}/{table}.nft.loaded") or b""
+    bridge, _, loaded = loaded.partition(b"\n")
+    with suppress(ContainerError, OSError):  # the script reports the cause
+        index = b"%d\n" % socket.if_nametoindex(bridge.decode())
         listing = run("nft", "list", "table", "inet", table).stdout
-        return loaded == script + listing.encode() and address in listing.split()
+        return loaded == index + script + listing.encode() and address in listing.split()
     return False
 
 

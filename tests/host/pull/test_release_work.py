@@ -16,6 +16,7 @@ from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.pull.steps import apply
 from gitmesh.host.runtimes.guard.script import BRIDGES
+from gitmesh.host.runtimes.nat_rules import GUARD_TABLE
 from gitmesh.host.runtimes.podman import CANDIDATE_WAIT_SECONDS, DRAIN_WAIT_SECONDS
 from tests.host.runtimes.booted.full_declaration import ADDRESS, MESH, box
 from tests.host.runtimes.scripted_machine import GUARD, RELOAD, SWITCH, ScriptedMachine
@@ -80,15 +81,16 @@ def test_quick_release_takes_one_pull(node: ScriptedNode, runtime: str, before_s
 def test_slow_start_and_drain_are_waited_for_only_once(node: ScriptedNode) -> None:
     node.pull(release(1))
     node.start_seconds = node.drain_seconds = 20
-    for declaration, limit, step in (
-        (release(2), CANDIDATE_WAIT_SECONDS, SWITCH),
-        (None, DRAIN_WAIT_SECONDS, "stop web_a"),
+    for declaration, limit, step, afterwards in (
+        (release(2), CANDIDATE_WAIT_SECONDS, SWITCH, [GUARD]),
+        # Until a target wants the new slot, systemd would forget that an operator stopped it.
+        (None, DRAIN_WAIT_SECONDS, "stop web_a", [RELOAD, GUARD]),
     ):
         began = node.slept
         assert step not in node.pull(declaration) and node.outcome.updating
         waited = node.slept - began
         assert limit <= waited < limit + 1
-        assert node.pull() == [GUARD] and node.slept - began == waited
+        assert node.pull() == afterwards and node.slept - began == waited
         node.slept += 20
     assert node.pull() == ["stop web_a", RELOAD, GUARD]
 
@@ -103,6 +105,12 @@ def test_lost_rules_are_restored_before_the_job(node: ScriptedNode) -> None:
     node.pull(release(1))
     node.tables.clear()
     assert node.pull(release(2))[:3] == [GUARD, SWITCH, "job"]
+
+
+def test_changed_rules_are_restored_before_the_job(node: ScriptedNode) -> None:
+    node.pull(release(1))
+    node.tables[GUARD_TABLE] = "accept everything"
+    assert node.pull(release(2))[:2] == [GUARD, "job"]
 
 
 def test_job_waits_for_rules_that_name_its_bridge(node: ScriptedNode) -> None:

@@ -19,7 +19,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.node import polling, programs
 from gitmesh.host.runtimes import health_prober, podman_state, traffic_switch
 from gitmesh.host.runtimes.guard import install
-from gitmesh.host.runtimes.guard.script import BRIDGES
+from gitmesh.host.runtimes.guard.script import BRIDGES, LISTING
 from gitmesh.host.runtimes.nat_rules import GUARD_TABLE
 from gitmesh.host.runtimes.units import QUADLETS, UNITS
 
@@ -85,7 +85,7 @@ class ScriptedMachine:
                 output = "[]"
             case "podman", "network", "inspect", *_:
                 output = "podman1\n"
-            case "nft", "list", _, "inet", table, *_:
+            case "nft", *_, "inet", table:
                 output = self.tables.get(table, "")
             case "sh", script, "up", container:
                 self.events.append(SWITCH)
@@ -93,6 +93,7 @@ class ScriptedMachine:
             case "sh", _:
                 self.events.append(GUARD)
                 self.tables[GUARD_TABLE] = "accept"
+                self.root.write(LISTING, b"accept")
                 self.root.write(BRIDGES, f"{NETWORK} podman1\n".encode())
         return subprocess.CompletedProcess(command, 0, output, "")
 
@@ -116,5 +117,6 @@ class ScriptedMachine:
         if f"= {container} ".encode() not in text or self.tables.get(table) == listing:
             return ""
         self.tables[table], self._drained_at = listing, self.slept + self.drain_seconds
-        self.root.write(f"{traffic_switch.SWITCH_RULES}/{table}.nft.loaded", text + listing.encode())
+        loaded = b"lo\n1\n" + text + listing.encode()
+        self.root.write(f"{traffic_switch.SWITCH_RULES}/{table}.nft.loaded", loaded)
         return "changed"

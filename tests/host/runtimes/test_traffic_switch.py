@@ -89,17 +89,20 @@ for step in sys.argv[2:]:
 def test_rules_count_as_loaded_until_anything_differs(tmp_path: Path) -> None:
     require(os.geteuid() == 0 and shutil.which("nft"), "this test needs root and nftables")
     podman, script = tmp_path / "podman", tmp_path / script_path(ID, "web_a")
-    podman.write_text('#!/bin/sh\ntest "$1" = network && echo lo || echo 10.89.0.2 24\n')
+    podman.write_text('#!/bin/sh\ntest "$1" = network && echo podman1 || echo 10.89.0.2 24\n')
     podman.chmod(0o755)
     script.parent.mkdir(parents=True)
     spec = declare(PublishSpec(ADDRESS, 31000, 80, "tcp", "mesh")).assignments[ID].containers["web"]
     script.write_text(script_text(str(podman), "net", "web_a", spec))
     (tmp_path / "run").mkdir()
     up, loaded = f"sh {script} up net.web_a >&2", "['10.89.0.2']"
+    add_bridge = "ip link add podman1 type bridge"
     steps = [
-        (f"mount --bind {tmp_path}/run /run", "[]"),
+        (f"mount --bind {tmp_path}/run /run && mount -t sysfs sysfs /sys && {add_bridge}", "[]"),
         (up, loaded),
         ("nft flush chain inet gitmesh.net.web ports", "[]"),
+        (up, loaded),
+        (f"ip link delete podman1 && {add_bridge}", "[]"),
         (up, loaded),
         (f"echo >> {script}", "[]"),
         (up, loaded),

@@ -23,8 +23,16 @@ from gitmesh.host.runtimes.dual_stack import connect_script
 from gitmesh.host.runtimes.guard.addresses import update_resolved_names, with_resolved_names
 from gitmesh.host.runtimes.guard.closed_paths import PATHS, record_paths
 from gitmesh.host.runtimes.guard.port_rules import is_protected
-from gitmesh.host.runtimes.guard.script import BRIDGES, RULES, guard_script, has_ipv6, needs_guard
-from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT, GUARD_TABLE, lacks_guard_rules
+from gitmesh.host.runtimes.guard.script import (
+    BRIDGES,
+    LIST_RULES,
+    LISTING,
+    RULES,
+    guard_script,
+    has_ipv6,
+    needs_guard,
+)
+from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT, GUARD_TABLE
 from gitmesh.host.runtimes.traffic_switch import SWITCH_RULES
 from gitmesh.host.runtimes.units import (
     FIREWALL_SERVICE,
@@ -44,7 +52,7 @@ _RESTORE = f"-/bin/sh -c 'cat /{RULES} /{SWITCH_RULES}/*.nft 2>/dev/null | nft -
 def install_guard(root: RootDir, declaration: Declaration, *, repair: bool = True) -> list[str]:
     """Install and load the node's rules. Return remarks, or raise `ContainerError` or OSError.
 
-    Without `repair`, unchanged rules are loaded again only if they are missing.
+    Without `repair`, unchanged rules are loaded again only if the kernel's differ.
     """
     remarks = []
     if declaration.isolation is not None:
@@ -76,26 +84,26 @@ def _install_scripts(root: RootDir, declaration: Declaration, repair: bool) -> N
     else:
         root.remove(CONNECT_SCRIPT)
     script = guard_script(declaration).encode()
-    is_current = not repair and root.read_if_there(GUARD_SCRIPT) == script and is_guard_loaded(root)
-    if root.read_if_there(GUARD_SCRIPT) != script:
+    if root.read_if_there(GUARD_SCRIPT) != script or root.exists(_CANDIDATE):
         root.write(_CANDIDATE, script)
         load_guard(root)
     root.update(GUARD_SCRIPT, script, 0o755)
-    root.remove(_CANDIDATE)
     # A starting container may just have run the previous script. A network may also be gone, and other
     # software may get its bridge's name.
-    if not is_current:
+    if repair or not is_guard_loaded(root):
         load_guard(root)
+    root.remove(_CANDIDATE)  # last, because other rules may be loaded until now
     if declaration.isolation is not None:
         record_paths(root, declaration, time.monotonic())
 
 
 def is_guard_loaded(root: RootDir) -> bool:
-    """Return whether the latest script has loaded, and the kernel still has its table."""
-    if not has_systemd(root.path) or root.exists(_CANDIDATE) or not root.exists(GUARD_SCRIPT):
+    """Return whether the latest script has loaded, and the kernel still has exactly its rules."""
+    loaded = root.read_if_there(LISTING)
+    if not loaded or root.exists(_CANDIDATE) or not root.exists(GUARD_SCRIPT):
         return False
     with suppress(ContainerError):  # loading reports the cause
-        return not lacks_guard_rules(root.path)
+        return run(*LIST_RULES).stdout.encode() == loaded
     return False
 
 
@@ -120,7 +128,7 @@ def remove_guard(root: RootDir) -> None:
         with suppress(ContainerError):  # without nft, there is no table
             run("nft", "delete", "table", "inet", GUARD_TABLE)
     temporary = (_CANDIDATE, f"{RULES}.lock", f"{RULES}.new", f"{BRIDGES}.new")
-    for each in (RULES, BRIDGES, PATHS, *temporary, CONNECT_SCRIPT, GUARD_SCRIPT):
+    for each in (RULES, BRIDGES, LISTING, PATHS, *temporary, CONNECT_SCRIPT, GUARD_SCRIPT):
         root.remove(each)
     root.remove_directory(SWITCH_RULES)
 

@@ -18,6 +18,10 @@ from gitmesh.host.runtimes.units import PODMAN, MeshOwner
 RULES = "run/gitmesh-guard.nft"
 BRIDGES = f"{RULES}.bridges"
 """The name and bridge of each of the mesh's networks, as of the loaded rules."""
+LISTING = f"{RULES}.loaded"
+"""The output of `LIST_RULES` just after the rules were loaded."""
+LIST_RULES = ("nft", "--stateless", "--terse", "list", "table", "inet", GUARD_TABLE)
+"""Lists the rules without the connections that they have recorded."""
 _SCRIPT = """\
 #!/bin/sh
 # Written by gitmesh. Closes private ports, and isolates the mesh's services.
@@ -49,6 +53,7 @@ END
 nft -f /{rules}.new
 mv /{rules}.new /{rules}
 mv /{bridges}.new /{bridges}
+{list_rules} >/{listing} || true
 """
 
 
@@ -79,6 +84,8 @@ def guard_script(declaration: Declaration, podman: str = PODMAN) -> str:
         podman=podman,
         rules=RULES,
         bridges=BRIDGES,
+        list_rules=" ".join(LIST_RULES),
+        listing=LISTING,
         table=GUARD_TABLE,
         chains=chains,
     )

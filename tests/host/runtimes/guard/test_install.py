@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -13,6 +14,7 @@ from gitmesh.core.model.isolation import Destination, Isolation
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.runtimes.guard import addresses, closed_paths, install
+from gitmesh.host.runtimes.guard.script import LISTING
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.units import GUARD_DROP_IN, UNITS
 
@@ -54,6 +56,19 @@ def test_rules_that_do_not_load_keep_the_working_script(
     assert root.read(GUARD_SCRIPT) == b"true"
     with pytest.raises(ContainerError):  # which keeps the pull from starting a container
         install.load_guard(root)
+
+
+def test_rules_are_not_current_until_their_last_load(root: RootDir, monkeypatch: pytest.MonkeyPatch) -> None:
+    root.write("nft", b"#!/bin/sh\necho rules\n", 0o755)
+    root.write(LISTING, b"rules\n")
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(install, "load_guard", Mock(side_effect=[None, KeyboardInterrupt]))
+        install.install_guard(root, declared(Isolation.ENFORCE), repair=False)
+    assert not install.is_guard_loaded(root)
+
+    monkeypatch.setattr(install, "load_guard", Mock())
+    install.install_guard(root, declared(Isolation.ENFORCE), repair=False)
+    assert install.is_guard_loaded(root)
 
 
 def test_name_keeps_its_address_while_dns_fails(root: RootDir, monkeypatch: pytest.MonkeyPatch) -> None:

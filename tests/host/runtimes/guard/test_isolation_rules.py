@@ -28,8 +28,10 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.runtimes.guard import addresses
 from gitmesh.host.runtimes.guard.blocked import blocked_connections
 from gitmesh.host.runtimes.guard.closed_paths import CLOSING_SECONDS, record_paths
+from gitmesh.host.runtimes.guard.install import is_guard_loaded
 from gitmesh.host.runtimes.guard.isolation_rules import BLOCKED_SET_SIZE
-from gitmesh.host.runtimes.guard.script import guard_script
+from gitmesh.host.runtimes.guard.script import LISTING, guard_script
+from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from tests.lab.enclosure import Enclosure, enclosure, in_network_of
 from tests.real import require
 
@@ -183,6 +185,18 @@ def test_only_declared_paths_connect(node: FilteringNode, filters_bridges: int) 
     assert node.open_paths() == ALWAYS | OUTSIDE
     node.load(None)
     assert node.open_paths() == ALL
+
+
+def test_rules_count_as_loaded_until_they_change(node: FilteringNode, tmp_path: Path) -> None:
+    node.load()
+    node.open_paths()  # the recorded connections are no change
+    with RootDir(tmp_path) as root:
+        root.write(GUARD_SCRIPT, b"")
+        root.write(LISTING, Path(f"/proc/{node.around.first}/root/{LISTING}").read_bytes())
+        for command, is_loaded in (("true", True), ("nft flush chain inet gitmesh_guard isolate", False)):
+            node.shell(command)
+            with in_network_of(node.around.first):
+                assert is_guard_loaded(root) is is_loaded
 
 
 def test_outbound_limits_only_addresses_outside_the_mesh(node: FilteringNode) -> None:
