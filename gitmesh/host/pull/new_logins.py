@@ -14,11 +14,13 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import ConsumerSpec, Declaration
 from gitmesh.core.model.rotation import Phase
+from gitmesh.host.data.journal import load_journals
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.consumers import declared_keys
 from gitmesh.host.node.outbox import last_confirms, load_outbox, mailbox_ref
 from gitmesh.host.node.state import APPLIED
 from gitmesh.host.providers import provision
+from gitmesh.host.providers.observation import MANY_CONSUMERS
 from gitmesh.host.providers.provision import PreviousProvision, ProvisionResult
 from gitmesh.host.providers.served_consumers import with_new_consumers
 from gitmesh.host.pull.local_node import LocalNode
@@ -33,6 +35,9 @@ from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.trust.root import is_vault
 
+_EXCLUDED_ADAPTERS = ("exec", "edge")
+"""A module's own program may take minutes, and the edge deletes the routes that it is not given."""
+
 
 def confirm_new_logins(node: LocalNode, verified: VerifyResult) -> list[str]:
     """Set the logins and push their confirmations. Return the changes, or nothing if there are none."""
@@ -41,11 +46,14 @@ def confirm_new_logins(node: LocalNode, verified: VerifyResult) -> list[str]:
     if bundle is None or bundle is not verified.newest or not verified.notes.new:
         return []
     root = bundle.verified.trusted.root
-    if not is_vault(root, node.name) or bundle.held or bundle.declaration.transfers:
+    if not is_vault(root, node.name) or bundle.held:
+        return []
+    if bundle.declaration.transfers or load_journals(node.root):  # `hold` would advance them twice
         return []
     confirmed = last_confirms(load_outbox(node.root), node.name, root.roles.vault.seal)
     first = {id_ for id_, each in bundle.applying.items() if each.phase is Phase.ENSURE and not each.beside}
-    if not (awaited := first - confirmed.keys()):
+    awaited = first - confirmed.keys()
+    if not 0 < len(awaited) <= MANY_CONSUMERS:  # more would delay other changes, and use up the pull's time
         return []
 
     admitted = hold(node, admit(node, fill(node, bundle)))
@@ -72,8 +80,8 @@ def _with_consumers_of(node: LocalNode, admitted: AdmitResult, secrets: Collecti
             continue
         provides = {}
         for contract, each in spec.provides.items():
-            # A module's own program may take minutes.
-            if each.adapter != "exec" and (consumers := tuple(filter(is_simple, each.consumers))):
+            consumers = tuple(filter(is_simple, each.consumers))
+            if consumers and each.adapter not in _EXCLUDED_ADAPTERS:
                 provides[contract] = replace(each, consumers=consumers)
         if provides:
             specs[id_] = replace(spec, provides=provides)

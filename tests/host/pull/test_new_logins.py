@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from itertools import count
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh import fsops
+from gitmesh.host.providers import provision
 from gitmesh.host.pull import new_logins
 from gitmesh.host.pull.pipeline import pull
 from gitmesh.host.pull.pull_result import PullResult
@@ -74,6 +77,29 @@ def test_provider_that_changes_is_updated_first(world: World) -> None:
     world.edit("assignments/delphi/postgres.yaml", ["values"], {"env.A": "1"})
     add_umami(world, "delphi")
     assert [is_started(timed_pull(world)) for _ in range(2)] == [False, True]
+
+
+def test_many_logins_do_not_delay_the_other_changes(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(new_logins, "MANY_CONSUMERS", 0)
+    add_umami(world, "delphi")
+    assert [is_started(timed_pull(world)) for _ in range(2)] == [False, True]
+
+
+def test_edge_is_never_given_a_part_of_its_consumers(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    original = new_logins.hold
+
+    def hold_with_edge(*arguments):
+        admitted = original(*arguments)
+        provides = admitted.bundle.declaration.assignments["postgres@delphi"].provides
+        provides.update({name: replace(each, adapter="edge") for name, each in provides.items()})
+        return admitted
+
+    add_umami(world, "delphi")
+    early = Mock(**{"provide.return_value": provision.ProvisionResult()})
+    monkeypatch.setattr(new_logins, "hold", hold_with_edge)
+    monkeypatch.setattr(new_logins, "provision", early)
+    timed_pull(world)
+    assert not early.provide.call_args.args[0].assignments
 
 
 def test_pull_can_be_killed_while_it_sets_the_login(
