@@ -41,9 +41,23 @@ def list_local_containers(*, stopped: bool = False, wake: bool = True) -> tuple[
     """
     found: list[RunningContainer] = []
     for engine in (podman, _docker) if (_DOCKER_SOCKET if wake else _DOCKER_PID_FILE).exists() else (podman,):
-        if ids := engine("ps", "--quiet", "--no-trunc", *(["--all"] if stopped else [])).split():
-            found += parse_inspect_output(json.loads(engine("container", "inspect", *ids)), stopped=stopped)
+        found += _inspect_all(engine, stopped=stopped)
     return tuple(found)
+
+
+def _inspect_all(engine: Callable[..., str], *, stopped: bool) -> Sequence[RunningContainer]:
+    """Inspect an engine's containers, except those that are removed meanwhile, such as a finished job's."""
+    listing = ("ps", "--quiet", "--no-trunc", *(["--all"] if stopped else []))
+    ids = engine(*listing).split()
+    while ids:
+        try:
+            return parse_inspect_output(json.loads(engine("container", "inspect", *ids)), stopped=stopped)
+        except ContainerError:
+            remaining = set(engine(*listing).split())
+            if remaining.issuperset(ids):
+                raise
+            ids = [each for each in ids if each in remaining]
+    return ()
 
 
 def _docker(*arguments: str) -> str:

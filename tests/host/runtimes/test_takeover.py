@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 from pathlib import Path
 from types import SimpleNamespace
@@ -147,3 +148,25 @@ def test_second_writer_is_killed_only_if_the_service_is_active(monkeypatch, is_a
         "stop client",
         f"restart {ID}",
     ]
+
+
+@pytest.mark.parametrize("job_ends", [True, False])
+def test_listing_skips_a_removed_container_but_reports_a_broken_engine(job_ends, tmp_path, monkeypatch):
+    present = ["web", "job"]
+
+    def podman(command, *arguments):
+        if command == "ps":
+            return "\n".join(present)
+        if "job" in arguments:
+            if job_ends:
+                present.remove("job")
+            raise ContainerError("podman container: failed")
+        return json.dumps([{"Id": each, "Config": {}, "State": {"Running": True}} for each in arguments[1:]])
+
+    monkeypatch.setattr(foreign_containers, "podman", podman)
+    monkeypatch.setattr(foreign_containers, "_DOCKER_SOCKET", tmp_path / "absent")
+    if job_ends:
+        assert [each.id for each in foreign_containers.list_local_containers()] == ["web"]
+    else:
+        with pytest.raises(ContainerError):
+            foreign_containers.list_local_containers()
