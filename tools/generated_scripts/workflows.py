@@ -14,6 +14,7 @@ from tools.generated_scripts.script import Script
 _VALUES = {
     "arguments": "shop . --target=web",
     "branch": "main",
+    "filters": "branches: [main]",
     "forge": "github",
     "mesh": "ops/hellas",
     "service": "shop-staging",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 from collections.abc import Sequence
 from pathlib import Path
@@ -15,6 +16,7 @@ from gitmesh.app.ci_files.generate import render_template
 from gitmesh.app.errors import UsageError
 from gitmesh.app.nodes.own_wheel import WHEEL
 from gitmesh.app.release.request import ReleaseRequest
+from gitmesh.app.release.source import BuildSource
 from gitmesh.app.release.target import build_architecture, pin_owners, released_lines, released_services
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
@@ -24,6 +26,9 @@ from gitmesh.core.model.declaration import registry_of
 from gitmesh.core.model.mesh import Registry
 
 _ARM_RUNNER = "ubuntu-24.04-arm"
+_WORKFLOW_FOLDERS = {"github": (".github/workflows",), "gitea": (".gitea/workflows", ".github/workflows")}
+"""Each forge reads only the first of its directories that exists."""
+_GLOB_CHARACTER = re.compile(r"[*?+!\[\]\\]")
 
 
 class WrittenWorkflow(Struct, frozen=True):
@@ -51,18 +56,19 @@ def write_workflow(request: ReleaseRequest, kind: str) -> WrittenWorkflow:
     root = Path(top).resolve()
     if any("arch" not in node.machine for node in nodes):  # the job cannot ask the node
         request = replace(request, architecture=architecture)
+    file = workflow_folder(root, kind) / f"release-{service.name}.yml"
+    arguments = _release_arguments(request, root)
     content = render_template(
         "release-application.yml",
         kind,
         runner=_ARM_RUNNER if (kind, architecture) == ("github", "arm64") else "ubuntu-latest",
         service=service.name,
-        branch=json.dumps(_default_branch(root)),
+        filters="\n    ".join(push_filters(request.source, root, file)),
         mesh=forge.url.rstrip("/").removesuffix(".git"),
         forge=forge.kind,
-        arguments=_release_arguments(request, root),
+        arguments=arguments,
     )
 
-    file = root / f".{kind}/workflows/release-{service.name}.yml"
     if file.exists() and file.read_bytes() != content and not request.is_confirmed:
         raise UsageError(f"{file} already exists with other content\nto replace it, pass --yes")
     file.parent.mkdir(parents=True, exist_ok=True)
@@ -70,11 +76,33 @@ def write_workflow(request: ReleaseRequest, kind: str) -> WrittenWorkflow:
     steps = [
         f"store a token that can push branches to {forge.url} as the application's secret MESH_TOKEN",
         _registry_step(checkout, registry_of(lines[0].repository)),
+        *_build_steps(request),
         f"commit and push {file.relative_to(root)}",
     ]
     if WHEEL not in committed_text(checkout.folder, "origin/main", f".{forge.kind}/requirements.txt"):
         steps.insert(0, "run `gitmesh upgrade`, because the job installs the gitmesh of the mesh's CI")
     return WrittenWorkflow(file, steps)
+
+
+def workflow_folder(root: Path, kind: str) -> Path:
+    """Return the directory that the forge reads today. Creating another could turn off its workflows."""
+    folders = [root / each for each in _WORKFLOW_FOLDERS[kind]]
+    return next((each for each in folders if any(each.glob("*"))), folders[0])
+
+
+def push_filters(source: BuildSource, root: Path, workflow: Path) -> list[str]:
+    """Return the YAML lines that select the pushes which can change the image."""
+    filters = [f"branches: [{json.dumps(_default_branch(root))}]"]
+    if source.folder == root:
+        return filters
+
+    def pattern(path: Path) -> str:
+        return _GLOB_CHARACTER.sub(r"\\\g<0>", path.relative_to(root).as_posix())
+
+    paths = [f"{pattern(source.folder)}/**", pattern(workflow)]
+    if not source.dockerfile.is_relative_to(source.folder):
+        paths += [pattern(source.dockerfile), f"{pattern(source.dockerfile)}.*ignore"]
+    return [*filters, f"paths: {json.dumps(paths, ensure_ascii=False)}"]
 
 
 def _release_arguments(request: ReleaseRequest, root: Path) -> str:
@@ -83,7 +111,18 @@ def _release_arguments(request: ReleaseRequest, root: Path) -> str:
     if not dockerfile.is_relative_to(root):
         raise UsageError(f"{dockerfile} is outside the repository {root}, so CI could not read it")
     words = [f"{service.name}@{service.node}" if service.node else service.name, *request.build_words(root)]
+    if request.engine:  # the engines read different ignore files
+        words.append(f"--engine={request.engine}")
     return script_arguments(words)
+
+
+def _build_steps(request: ReleaseRequest) -> list[str]:
+    """Return the steps that give the job what the build takes from this machine."""
+    unset = [each for each in request.source.arguments if "=" not in each]
+    steps = [f"set the build argument {each} under `env` in the workflow's last step" for each in unset]
+    if request.engine == "podman":
+        steps.append("check that the runner has podman, or remove --engine from the workflow's last step")
+    return steps
 
 
 def script_arguments(words: Sequence[str]) -> str:

@@ -342,9 +342,9 @@ def test_pr_for_the_registry_does_not_count_as_the_release(mesh, tmp_path, monke
 
 def test_workflow_opens_a_pull_request_without_ssh(shop, forge, station, tmp_path):
     options = ("shop", "--target=web", "--build-arg=COLOUR=dark 'red'")
-    files = [release(*options, f"--workflow={kind}")["file"] for kind in ("github", "gitea")]
+    files = [release(*options, f"--workflow={kind}")["file"] for kind in ("gitea", "github")]
     # SC2016: git's credential helper expands its own variable.
-    for linter in (("actionlint", "-ignore=SC2016", *files), ("zizmor", "--offline", files[0])):
+    for linter in (("actionlint", "-ignore=SC2016", *files), ("zizmor", "--offline", files[1])):
         linted = run(tool(linter[0]), *linter[1:])
         assert linted.returncode == 0, linted.stdout
     release("shop", "--workflow=github", code=2)  # it would replace the file
@@ -360,7 +360,7 @@ def test_workflow_opens_a_pull_request_without_ssh(shop, forge, station, tmp_pat
     variables = runner_environment() | {"GIT_CONFIG_GLOBAL": str(settings)}
     variables["PATH"] = f"{tmp_path / 'bin'}:{variables['PATH']}"
     command = [
-        *(tool("act"), "push", "-W", files[0], "--pull=false", "--no-cache-server"),
+        *(tool("act"), "push", "-W", files[1], "--pull=false", "--no-cache-server"),
         *(
             "-P",
             "ubuntu-latest=-self-hosted",

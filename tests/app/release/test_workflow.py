@@ -1,11 +1,20 @@
-"""The arguments in an application's workflow."""
+"""The place, the trigger and the arguments of an application's workflow."""
 
 import shlex
 
 import pytest
+from ruamel.yaml import YAML
 
+from gitmesh.app.add.run import AddRequest
+from gitmesh.app.edits.assign import AssignOptions
 from gitmesh.app.errors import UsageError
+from gitmesh.app.release import workflow
+from gitmesh.app.release.request import ReleaseRequest
+from gitmesh.app.release.source import open_source
 from gitmesh.app.release.workflow import script_arguments
+from tests.cli.small_mesh import commit, git, write_mesh
+
+SHOP = "module: shop\ncontainers:\n  web:\n    image: images.example.org/shop:1.0@sha256:…\n"
 
 
 def test_arguments_stay_text():
@@ -17,3 +26,65 @@ def test_arguments_stay_text():
 def test_expressions_and_line_breaks_are_refused(value):
     with pytest.raises(UsageError):
         script_arguments(["shop", f"--build-arg=TITLE={value}"])
+
+
+@pytest.fixture
+def write(tmp_path):
+    """Write the workflow of `shop@athens` for the repository `code`."""
+    mesh = write_mesh(tmp_path / "mesh", modules__shop__module=SHOP, assignments__athens__shop="")
+    code = tmp_path / "code"
+    with (mesh / "mesh.yaml").open("a") as settings:
+        settings.write("forge: {kind: gitea, url: 'https://git.example.org/acme/mesh'}\n")
+    git(mesh, "update-ref", "refs/remotes/origin/main", commit(mesh))
+    service = AddRequest(
+        folder=mesh,
+        name="shop",
+        node=None,
+        wishes=AssignOptions(),
+        wait_minutes=0,
+        vault_host=None,
+        read_password=False,
+    )
+
+    def write(files, kind="gitea", folder=".", dockerfile="Dockerfile", arguments=(), engine=None):
+        commit(write_mesh(code, dict.fromkeys((dockerfile, *files), "")))
+        source = open_source(code / folder, code / dockerfile, None, arguments)
+        request = ReleaseRequest(
+            service=service, source=source, engine=engine, architecture="amd64", is_confirmed=True
+        )
+        return workflow.write_workflow(request, kind)
+
+    return write
+
+
+@pytest.mark.parametrize(
+    ("kind", "existing", "chosen"),
+    [
+        ("gitea", [], ".gitea"),
+        ("gitea", [".github"], ".github"),
+        ("gitea", [".github", ".gitea"], ".gitea"),
+        ("github", [".gitea"], ".github"),
+    ],
+)
+def test_workflow_joins_those_that_the_forge_runs(write, kind, existing, chosen):
+    assert write([f"{each}/workflows/test.yml" for each in existing], kind).file.parts[-3] == chosen
+
+
+@pytest.mark.parametrize(
+    ("folder", "dockerfile", "paths"),
+    [
+        (".", "api/Dockerfile", []),
+        ("c++", "c++/Dockerfile", [r"c\+\+/**", ".gitea/workflows/release-shop.yml"]),
+        ("api", "Api", ["api/**", ".gitea/workflows/release-shop.yml", "Api", "Api.*ignore"]),
+    ],
+)
+def test_only_a_push_to_the_source_releases(write, folder, dockerfile, paths):
+    written = write(["api/main.py"], folder=folder, dockerfile=dockerfile)
+    push = YAML(typ="base").load(written.file)["on"]["push"]
+    assert push == {"branches": ["main"]} | ({"paths": paths} if paths else {})
+
+
+def test_job_builds_as_this_machine_would(write):
+    written = write([], arguments=["FROM_SHELL", "GIVEN=1"], engine="podman")
+    assert "--engine=podman" in written.file.read_text().split()
+    assert {"FROM_SHELL", "GIVEN"} & set(" ".join(written.steps).split()) == {"FROM_SHELL"}

@@ -5,7 +5,7 @@ name: release __SERVICE__
 
 on:
   push:
-    branches: [__BRANCH__]
+    __FILTERS__
   workflow_dispatch:
 
 permissions: {}
