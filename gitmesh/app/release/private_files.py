@@ -6,6 +6,7 @@ import os
 import posixpath
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
@@ -13,7 +14,9 @@ from msgspec import Struct
 from gitmesh.app.release.source import BuildSource
 from gitmesh.core.model.wording import first_and_more
 
-_PRIVATE = re.compile(r"\.git|\.env(?!.*\.(example|sample|template|dist)$)(\..+)?")
+_PRIVATE = re.compile(r"\.(git|envrc|netrc|pypirc|env(\..+)?)|.+\.(env|key)|id_(rsa|ecdsa|ed25519)")
+_SAMPLE = re.compile(r"(^|[._-])(example|sample|template|dist)(\.env)?$")
+_NPM_LOGIN = re.compile(r"""^[^#;\n]*_(auth|authToken|password)\s*=[ "']*[^\s"'$]""", re.MULTILINE)
 _DEPENDENCIES = ("node_modules", ".venv")
 _GLOB_PART = re.compile(r"\*\*/?|\[[^\]]+\]|\\.|.")
 _GLOB_MEANINGS = {"**/": "(.*/)?", "**": ".*", "*": "[^/]*", "?": "[^/]"}
@@ -27,27 +30,40 @@ class _IgnoreRule(Struct, frozen=True):
 
 def private_file_warning(source: BuildSource, engine: str, secret_files: Sequence[Path] = ()) -> str | None:
     """Return a warning if the Dockerfile copies private files that the engine's ignore file lets through."""
-    ignore_file = _find_ignore_file(source, engine)
+    exposed: dict[str, str] = {}
+    fixes = []
+    for ignore_file in _find_ignore_files(source, engine):
+        if found := _exposed_paths(source, ignore_file, secret_files):
+            exposed |= found
+            patterns = sorted({f"`{each}`" for each in found.values()})
+            fixes.append(f"add {' and '.join(patterns)} to {ignore_file}")
+    if not exposed:
+        return None
+    return (
+        f"{first_and_more(list(exposed))} could enter the image, "
+        f"where anyone who can pull it can read secrets; {', and '.join(fixes)}"
+    )
+
+
+def _exposed_paths(source: BuildSource, ignore_file: Path, secret_files: Sequence[Path]) -> dict[str, str]:
+    """Return the private paths that are copied despite `ignore_file`, each with a pattern to exclude it."""
     rules = _read_rules(ignore_file) if ignore_file.is_file() else []
     copied = _copied_patterns(source.dockerfile.read_text(errors="replace"))
     exclusions = {path: path for path in _secret_paths(source.folder, secret_files, rules)}
     exclusions |= {path: f"**/{posixpath.basename(path)}" for path in _private_paths(source.folder, rules)}
-    exposed = [path for path in exclusions if any(_matches(pattern, path) for pattern in copied)]
-    if not exposed:
-        return None
-    patterns = sorted({f"`{exclusions[path]}`" for path in exposed})
-    return (
-        f"{first_and_more(exposed)} could enter the image, where anyone who can pull it can read secrets; "
-        f"add {' and '.join(patterns)} to {ignore_file}"
-    )
+    return {path: each for path, each in exclusions.items() if any(_matches(one, path) for one in copied)}
 
 
-def _find_ignore_file(source: BuildSource, engine: str) -> Path:
-    """Return the one file that the engine reads, or the one to create."""
+def _find_ignore_files(source: BuildSource, engine: str) -> list[Path]:
+    """Return each file that the engine may choose, or the one to create.
+
+    BuildKit prefers the file beside the Dockerfile, but Docker's legacy builder reads only the context's.
+    """
     names = (".containerignore", ".dockerignore") if engine == "podman" else (".dockerignore",)
     candidates = [Path(f"{source.dockerfile}{name}") for name in names]
     candidates += [source.folder / name for name in names]
-    return next((each for each in candidates if each.is_file()), candidates[-1])
+    preferred = next((each for each in candidates if each.is_file()), candidates[-1])
+    return [preferred] if engine == "podman" else list(dict.fromkeys((preferred, candidates[-1])))
 
 
 def _read_rules(file: Path) -> list[_IgnoreRule]:
@@ -82,7 +98,7 @@ def _private_paths(context: Path, rules: Sequence[_IgnoreRule]) -> Iterator[str]
     has_exceptions = any(rule.is_exception for rule in rules)
     for folder, subfolders, files in os.walk(context):
         paths = {name: Path(folder, name).relative_to(context).as_posix() for name in (*subfolders, *files)}
-        private = sorted(filter(_PRIVATE.fullmatch, paths))
+        private = sorted(name for name in paths if _is_private(folder, name))
         yield from (paths[name] for name in private if not _is_ignored(paths[name], rules))
         subfolders[:] = [
             name
@@ -90,6 +106,13 @@ def _private_paths(context: Path, rules: Sequence[_IgnoreRule]) -> Iterator[str]
             if name not in (*private, *_DEPENDENCIES)
             if has_exceptions or not _is_ignored(paths[name], rules)
         ]
+
+
+def _is_private(folder: str, name: str) -> bool:
+    if name == ".npmrc":  # most have only settings, which the build needs
+        with suppress(OSError):
+            return _NPM_LOGIN.search(Path(folder, name).read_text(errors="replace")) is not None
+    return _PRIVATE.fullmatch(name) is not None and _SAMPLE.search(name) is None
 
 
 def _is_ignored(path: str, rules: Sequence[_IgnoreRule]) -> bool:
