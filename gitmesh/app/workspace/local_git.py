@@ -8,11 +8,15 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from gitmesh.core.model import size_limits
-from gitmesh.repo.git.run import environment, git_command_for, query_git
+from gitmesh.repo.git.run import environment, git_command_for, is_ssh, query_git
 
 
 def clone_origin_url(folder: Path) -> str | None:
-    return git_output(folder, "remote", "get-url", "origin")
+    """Return origin's URL. A relative path starts at the top of the clone, as it does for git."""
+    url = git_output(folder, "remote", "get-url", "origin")
+    if url is None or "://" in url or is_ssh(url) or url.startswith(("/", "~")):
+        return url
+    return str(Path(git_output(folder, "rev-parse", "--show-toplevel") or folder, url).resolve())
 
 
 def mailbox_url(folder: Path, origin: str, mailbox: str) -> str:
