@@ -162,11 +162,19 @@ _IMPORT_PATHS = {name: where for commands in COMMANDS.values() for name, where i
 
 
 _DATABASE = ("to open a service's database", "gitmesh exec NAME --db")
+_ADD = (
+    ("to deploy a new service", "gitmesh add NAME"),
+    ("to run an image", "gitmesh add IMAGE:TAG"),
+)
+_RELEASE = ("to build a Dockerfile, push its image and deploy it", "gitmesh release NAME DIRECTORY")
 _DEPLOY = (
     ("to deploy your edits", "gitmesh sync --commit"),
-    ("to deploy a new service", "gitmesh add NAME"),
+    _RELEASE,
+    *_ADD,
     ("to deploy another version of an image", "gitmesh image set NAME TAG --sync"),
 )
+_URLS = ("to list the services' URLs", "gitmesh list")
+_DOMAINS = (_URLS, ("to change a service's domain", "gitmesh set NAME web.name=DOMAIN"))
 _FORWARD = (
     ("to forward a local port to a service", "gitmesh exec NAME --forward PORT"),
     ("to forward a local port to its database", "gitmesh exec NAME --db --forward PORT"),
@@ -183,6 +191,7 @@ _SECRETS = (
     ("to read a secret", "gitmesh reveal SECRET --now"),
     ("to replace a generated secret", "gitmesh rotate SECRET"),
 )
+_SETUP = ("to set up a server", "gitmesh help start")
 _SHELL = ("to open a shell in a container", "gitmesh exec NAME")
 _SHOW = ("to show the settings that a service runs with", "gitmesh show NAME")
 _VARIABLES = (
@@ -191,28 +200,38 @@ _VARIABLES = (
     _SHOW,
 )
 HINTS: dict[str, Sequence[tuple[str, str]]] = {
+    "app": [_LIST, *_ADD, _RELEASE],
     "apply": _DEPLOY,
+    "apps": [_LIST, *_ADD, _RELEASE],
+    "build": [_RELEASE],
+    "compose": [("to convert a Compose project", "gitmesh import compose FILE")],
     "config": _VARIABLES,
-    "create": [("to deploy a new service", "gitmesh add NAME")],
+    "console": [_SHELL, _DATABASE],
+    "create": [*_ADD, _RELEASE],
     "cron": [_JOB],
     "dashboard": [("to open the web overview", "gitmesh overview")],
     "delete": [_REMOVE],
     "describe": [_SHOW],
     "diff": [("to show what your edits would change", "gitmesh plan")],
+    "domain": _DOMAINS,
+    "domains": _DOMAINS,
     "down": [("to stop a service and keep its data", "gitmesh stop NAME")],
     "env": _VARIABLES,
     "events": [_HISTORY],
     "forward": _FORWARD,
     "inspect": [_SHOW, ("to show where its values come from", "gitmesh explain NAME")],
-    "install": [
-        ("to deploy a new service", "gitmesh add NAME"),
-        ("to set up a server", "gitmesh help start"),
-    ],
+    "install": [*_ADD, _SETUP],
     "job": [_JOB],
     "jobs": [_JOB, _SHOW],
+    "launch": [_RELEASE, *_ADD],
     "lint": [("to validate the mesh", "gitmesh check")],
+    "login": [
+        ("to push to the mesh's registry, which needs no login", "gitmesh release NAME DIRECTORY"),
+        ("to give nodes a login for another registry", "gitmesh help update-images"),
+    ],
     "ls": [_LIST],
     "mysql": [_DATABASE],
+    "open": [_URLS, ("to open the web overview", "gitmesh overview")],
     "pause": [
         ("to stop a service", "gitmesh stop NAME"),
         ("to pause changes to a node or service", "gitmesh node pause NAME --reason TEXT --until DATE"),
@@ -222,11 +241,12 @@ HINTS: dict[str, Sequence[tuple[str, str]]] = {
     "proxy": _FORWARD,
     "ps": [_LIST],
     "psql": [_DATABASE],
+    "push": [_RELEASE, ("to deploy your edits", "gitmesh sync --commit")],
     "redeploy": _DEPLOY,
     "releases": [_HISTORY],
     "rm": [_REMOVE],
     "run": [
-        ("to deploy a new service", "gitmesh add NAME"),
+        *_ADD,
         ("to run a command in a disposable container", "gitmesh exec NAME --new -- COMMAND"),
         _JOB,
     ],
@@ -236,6 +256,7 @@ HINTS: dict[str, Sequence[tuple[str, str]]] = {
     ],
     "secret": _SECRETS,
     "secrets": _SECRETS,
+    "setup": [_SETUP],
     "shell": [_SHELL],
     "ssh": [_SHELL],
     "stats": [("to show CPU, memory and database connections", "gitmesh top")],

@@ -298,8 +298,10 @@ class Addition(Struct, frozen=True):
         ]
         hint = f"; related modules: {', '.join(related)}" if related else did_you_mean(self.source, known)
         raise UsageError(
-            f"unknown module `{self.source}`{hint}\navailable modules: {', '.join(known)}",
-            "gitmesh import compose FILE  # for any other application",
+            f"unknown module `{self.source}`{hint}\navailable modules: {', '.join(known)}\n"
+            f"to run an image: gitmesh add {word}:TAG\n"
+            f"to build a Dockerfile: gitmesh release {word} DIRECTORY",
+            "gitmesh import compose FILE  # for a Compose project",
         )
 
     @property

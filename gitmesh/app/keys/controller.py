@@ -57,6 +57,7 @@ def load_controller(
         if not key.exists() and not (root / NODE_FILE).exists() and find_enclosing_mesh():
             raise CommandError(
                 "`deploy` runs on the controller, or with its --origin and --key\n"
+                "to build a Dockerfile and deploy its image: gitmesh release NAME DIRECTORY\n"
                 "to deploy from this clone, push your commits (or merge their pull request) and wait:",
                 "git push && gitmesh sync",
             ) from None

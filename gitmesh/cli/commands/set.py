@@ -19,6 +19,8 @@ from gitmesh.cli.output.prompts import read_secret_input
 from gitmesh.cli.pr_option import pr_option
 from gitmesh.core.model.wording import closest_match
 
+_FROM_FILE = "to load a .env file, pass --from-file FILE"
+
 
 class _TakesDashedValues(click.Command):
     """A command without short options, because Click would find `-h` in a value such as `-Xshare:off`."""
@@ -180,6 +182,8 @@ def set_value(
 
 def _parse_values(words: tuple[str, ...], *, unset: bool, secret: bool) -> dict[str, str | None]:
     """Parse `KEY=VALUE...`, `KEY VALUE` or a lone KEY. Errors repeat no word, which may be a secret."""
+    if words[0].startswith("-"):
+        raise UsageError(f"expected KEY, but found an unknown option\n{_FROM_FILE}", "gitmesh set --help")
     starts_with_key = "=" not in words[0]
     if secret and (unset or len(words) > 1 or not starts_with_key):
         raise UsageError("--secret reads the value from a prompt or standard input\nomit VALUE and --unset")
@@ -193,7 +197,7 @@ def _parse_values(words: tuple[str, ...], *, unset: bool, secret: bool) -> dict[
         if unset or not (key and equals):
             raise UsageError(
                 "pass either KEY=VALUE pairs, or one KEY with its VALUE or --unset\n"
-                "put no spaces around `=`, and quote a value that contains spaces",
+                f"put no spaces around `=`, and quote a value that contains spaces\n{_FROM_FILE}",
                 "gitmesh set NAME KEY VALUE",
             )
         if key in values:

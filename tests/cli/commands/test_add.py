@@ -218,6 +218,7 @@ def test_missing_input_is_reported_before_writing(mesh: World) -> None:
     assert "pass --yes" in add(mesh, "notes", "--node", "athens", code=2).stderr
     assert "--set acme=VALUE" in add(mesh, "caddy", "--node", "sparta", "--yes", code=3).stderr
     assert "did you mean `gitea`" in add(mesh, "gitae", code=2).stderr
+    assert "gitmesh add nginx:TAG" in add(mesh, "nginx", code=2).stderr
     assert git(mesh.mesh, "status", "--short") == "?? modules/notes/"
 
 
