@@ -42,6 +42,8 @@ _FILE = "_FILE"
 """The suffix of a variable that receives its secret as a file."""
 _MAX_PROBLEMS = 10
 _LOCALHOST = re.compile(r"(?<![\w.-])(?:localhost|127\.0\.0\.1)(?![\w.-])")
+_ALLOW_LIST = re.compile(r"ALLOW|WHITELIST|TRUSTED|CORS|ORIGINS|INTERNAL_IPS|NO_PROXY", re.IGNORECASE)
+"""Variables that list hosts to recognise, not to connect to."""
 
 
 class VariableOutcome(StrEnum):
@@ -222,7 +224,8 @@ def _decide(
     is_unchanged = current.has_text(key, value)
     was_secret = current.is_secret(key) and not is_unchanged
     notes = ["replaces the current secret"] * was_secret
-    notes += ["names localhost, which is the container itself"] * bool(_LOCALHOST.search(value))
+    if _LOCALHOST.search(value) and not _ALLOW_LIST.search(name):
+        notes.append("names localhost, which is the container itself")
     if name.endswith(_FILE) and value:  # encrypted, the path would become the content of a file
         notes += ["is a path, and the file was not copied"] * (not is_switch(value))
     elif value and (is_doubtful or was_secret):

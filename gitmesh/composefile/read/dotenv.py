@@ -25,7 +25,8 @@ from gitmesh.composefile.read.yaml import CONFLICT, OPEN_MERGE
 _LINE = re.compile(r"[ \t]*(?:export[ \t]+)?([^\s=:#'\"][^\n=:]*?)[ \t]*(?:([=:])[ \t]*|(?=\r?\n|$))")
 _NAME = re.compile(r"[\w.\-\[\]]+")
 _LONG_FRAGMENT = 12
-KEEP_LITERAL = "put the value in single quotes to keep it literal"
+_USE_QUOTES = "put the value in single quotes"
+KEEP_LITERAL = f"{_USE_QUOTES} to keep it literal"
 _QUOTED = re.compile(r"""\s*(["'])((?:\\.|(?!\1)[^\\])*)\1[ \t;]*(?:#[^\n]*)?\s*""", re.DOTALL)
 _ESCAPE = re.compile(r'\\(?:([abcfnrtv$"\\])|0([0-7]{0,3}))')
 _ESCAPED = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "$": "$$"}
@@ -65,7 +66,7 @@ def read_variables(
             continue
         head = _LINE.match(text, start)
         if head is None or _NAME.fullmatch(head[1]) is None:
-            bad.append(ComposeProblem(at, OPEN_MERGE) if CONFLICT.match(stripped) else _not_an_assignment(at))
+            bad.append(_unreadable_line(stripped, at))
             continue
         if head[2] is None:
             if head[1] in known:
@@ -95,6 +96,14 @@ def read_variables(
 def _line_end(text: str, position: int) -> int:
     end = text.find("\n", position)
     return len(text) if end < 0 else end
+
+
+def _unreadable_line(line: str, at: ComposeLine) -> ComposeProblem:
+    if CONFLICT.match(line):
+        return ComposeProblem(at, OPEN_MERGE)
+    if line.startswith("=== "):
+        return ComposeProblem(at, "this line is a heading", "on Heroku, export with `heroku config -s`")
+    return _not_an_assignment(at)
 
 
 def _not_an_assignment(at: ComposeLine) -> ComposeProblem:
@@ -166,7 +175,7 @@ def _interpolate_value(
         return text
     variables = {**{name: each.text for name, each in before.items()}, **known}
     try:
-        return substitute(without_stray_dollars(text, variables, at, KEEP_LITERAL, problems), variables, [])
+        return substitute(without_stray_dollars(text, variables, at, _USE_QUOTES, problems), variables, [])
     except ExpansionLimitError as error:
         raise ComposeSyntaxError(at, str(error), error.answer) from None
     except InterpolationError:

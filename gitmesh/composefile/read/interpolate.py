@@ -105,7 +105,7 @@ def without_stray_dollars(
 
     rest = _START.sub(drop_stray_reference, text)
     if rest != text:
-        message = "Compose reads a `$` here as an unset variable and drops the word after it"
+        message = "a `$` here is read as an unset variable, which drops the word after it"
         problems.append(ComposeProblem(at, message, f"for a literal dollar sign, {answer}"))
     return rest
 

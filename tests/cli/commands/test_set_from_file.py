@@ -163,6 +163,17 @@ def test_earlier_choices_of_the_operator_hold(mesh):
     assert outcomes(mesh, "app", "PORT=3000\nFLOWER=tulip\n") == {"PORT": "plain", "FLOWER": "unchanged"}
 
 
+def test_localhost_is_noted_only_where_it_is_a_destination(mesh):
+    done = load(mesh, "app", "ALLOWED_HOSTS=.example.org,localhost\nSMTP_HOST=localhost\n", "--format=json")
+    noted = [each["name"] for each in validated_json("edited", done)["variables"] if each.get("note")]
+    assert noted == ["SMTP_HOST"]
+
+
+def test_heroku_table_names_the_readable_form(mesh):
+    done = load(mesh, "app", "=== shop Config Vars\n\nTZ:  UTC\n")
+    assert done.exit_code == 2 and "heroku config -s" in done.output
+
+
 def test_shared_values(mesh):
     for outcome in ("plain", "unchanged"):
         assert outcomes(mesh, "app", "TZ=UTC\n", "--environment=staging") == {"TZ": outcome}
