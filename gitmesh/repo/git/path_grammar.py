@@ -67,12 +67,13 @@ LIMITS = {PathMeaning.DOCUMENT: DOCUMENT_LIMIT, PathMeaning.SOURCE: SOURCE_LIMIT
 
 
 class PathFault(Struct, frozen=True):
-    """The reason why a path is refused, with a valid name (`better`) or a fix `command`."""
+    """The reason why a path is refused, with a valid name (`better`), a fix `command` or `advice`."""
 
     code: Code
     message: str
     better: str = ""
     command: str = ""
+    advice: str = ""
 
 
 class TreeEntry(Struct, frozen=True):
@@ -207,7 +208,10 @@ def _classify_module_file(parts: list[str], shape: Shape) -> PathMeaning | PathF
         return PathFault(Code.FILE_NAME, "this file name is not allowed in a module directory")
     if len(parts) > SOURCE_DEPTH or (shape is Shape.FOLDER and len(parts) == SOURCE_DEPTH):
         return PathFault(
-            Code.FILE_NAME, f"a module's files may be nested at most {SOURCE_DEPTH - 1} directories deep"
+            Code.FILE_NAME,
+            f"a module's files may be nested at most {SOURCE_DEPTH - 1} directories deep",
+            advice=f"keep at most {SOURCE_DEPTH - 2} levels of subdirectories in `{parts[0]}`, "
+            "or build the files into an image",
         )
     if shape is Shape.FOLDER:
         return PathMeaning.FOLDER
@@ -344,6 +348,8 @@ def _fault_to_refusal(
             answers = (Fix("if it is a spare copy, move it out of the repository"), *answers)
     elif fault.command and safe == path:
         answers = (Fix("remove the executable bit", f"{fault.command} {shlex.quote(path)}"),)
+    elif fault.advice:
+        answers = (Fix(fault.advice),)
     return Refusal(fault.code, safe, fault.message, At(safe), related=related, answers=answers)
 
 

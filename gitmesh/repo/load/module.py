@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 from msgspec.structs import replace
@@ -36,6 +37,8 @@ from gitmesh.repo.load.like import merge_like
 from gitmesh.repo.load.mesh_file import suggest_time_zone, time_zones
 from gitmesh.repo.load.port_ranges import read_port_ranges
 
+_DESKTOP_FILE = re.compile(r"/(?:\.DS_Store|\._[^/]+|Thumbs\.db|desktop\.ini|\.[^/]+\.sw[op]|[^/]+~)$")
+"""What file managers and editors leave in a directory. A site would serve it to anyone."""
 _FORMATS = ("text", "from", "ini", "env", "properties", "yaml", "json", "toml")
 _OPTIONS = ("module", "host", "narrow", "takes", "optional", "as", "was", "seat", "max-age", "backup-live")
 _PLAIN = KEY_RELEASES[KeyScope.CONTAINER].keys()
@@ -351,7 +354,8 @@ class _ModuleParser:
 
     def _include_source_folder(self, name: str) -> tuple[str, ...]:
         """Add the files below the module's directory `name` to `sources`, and return their paths in it."""
-        found = {path: blob for path, blob in self.beside.items() if path.startswith(f"{name}/")}
+        below = (path for path in self.beside if path.startswith(f"{name}/"))
+        found = {path: self.beside[path] for path in below if not _DESKTOP_FILE.search(path)}
         self.sources |= found
         return tuple(sorted(path.removeprefix(f"{name}/") for path in found))
 

@@ -102,6 +102,12 @@ def test_refused(files, code):
     resolved(files, [code])
 
 
+def test_files_of_desktops_and_editors_are_not_deployed():
+    litter = dict.fromkeys((".DS_Store", "img/._a.png", "img/Thumbs.db", "a.html~", ".a.html.swp"), b"")
+    files = tool(FOLDER, site={".well-known/security.txt": b"", **litter})
+    assert list(filled(files).containers["c"].files) == ["/srv/www/.well-known/security.txt"]
+
+
 def test_other_ports_are_allocated_around_a_range():
     resolution = resolved(tool(port="number: 31000-31100") | tool(port="listens: 80", name="late"))
     assert resolution.ports["late@athens", "media"] > 31100

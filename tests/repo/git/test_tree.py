@@ -274,6 +274,7 @@ def test_deeply_nested_path_is_refused(tmp_path: Path, read: Read) -> None:
     tree = read(tmp_path)
     assert list(tree.files) == ["modules/gitea/a/b/c/d"]
     assert refused(tree) == {"modules/gitea/e/f/g/h": Code.FILE_NAME}
+    assert tree.refusals[0].answers
 
 
 @both
