@@ -18,7 +18,7 @@ from gitmesh.core.plan.risks import PlanRisk
 
 OMITTED = "(text)"
 _CONTEXT_LINES = 2
-_FILE_HEADER = re.compile(r"\S+ [0-7]+\s")
+_FILE_HEADER = re.compile(r"\S+ [0-7]+(?: \w+\n|\s)")
 
 
 class ShownDifference(Struct, frozen=True):
@@ -74,7 +74,17 @@ class ValueFilter:
         old, new = (self._mask(difference, each) for each in (difference.old, difference.new))
         if "\n" not in f"{old}{new}":
             return ShownDifference(difference, old, new)
-        return ShownDifference(difference, lines=_diff_lines(difference.old, difference.new, old, new))
+        old_header, old_content = _split_file_header(difference, difference.old or "")
+        new_header, new_content = _split_file_header(difference, difference.new or "")
+        headers = [each.strip() for each in (old_header, new_header) if each]
+        if headers[1:] and old_content == new_content:
+            return ShownDifference(difference, *headers)
+        before, shown_before = (each and each.removeprefix(old_header) for each in (difference.old, old))
+        after, shown_after = (each and each.removeprefix(new_header) for each in (difference.new, new))
+        lines = _diff_lines(before, after, shown_before, shown_after)
+        if old_header.strip() != new_header.strip():
+            lines = (f"  (owner and mode: {' → '.join(headers)})", *lines)
+        return ShownDifference(difference, lines=lines)
 
     def _mask(self, difference: Difference, value: str | None) -> str | None:
         if not value or not (difference.is_text or value.isdecimal()):
@@ -92,7 +102,7 @@ class ValueFilter:
 
 
 def _split_file_header(difference: Difference, value: str) -> tuple[str, str]:
-    """Separate a file's owner and mode from its content."""
+    """Separate a file's owner, mode and structured format from its content."""
     found = _FILE_HEADER.match(value) if difference.key.startswith("file ") else None
     return (found[0], value[found.end() :]) if found else ("", value)
 

@@ -207,3 +207,22 @@ def test_changed_lines_never_displace_the_summary_of_a_service():
     plan = plan_between({}, container(files={f"/etc/{number}": {"text": text} for number in range(8)}))
     above = as_markdown(plan, "").partition("<details>")[0]
     assert "app@athens" in above and "/etc/7" in above
+
+
+def file_difference(before, after):
+    plan = plan_between(*(container(files={"/etc/new": each}) if each else {} for each in (before, after)))
+    differences = as_json(plan, None, None, "")["differences"]
+    return next(each for each in differences if each["key"] == "file /etc/new")
+
+
+@pytest.mark.parametrize(("content", "count"), [({"text": "one\n"}, 1), ({"json": {"a": 1}}, 3)])
+def test_owner_and_mode_are_shown_but_are_no_line_of_the_file(content, count):
+    header, *lines = file_difference(None, content)["lines"]
+    assert "0444" in header and [each[0] for each in (header, *lines)] == [" ", *"+" * count]
+    changed = file_difference(content, content | {"mode": "0555"})
+    assert "0444" in changed["old"] and "0555" in changed["new"]
+
+
+def test_new_mode_is_shown_beside_changed_lines():
+    header = file_difference({"text": "one\n"}, {"text": "two\n", "mode": "0555"})["lines"][0]
+    assert "0444" in header and "0555" in header
