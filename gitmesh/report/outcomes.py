@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import node_of
@@ -22,14 +23,19 @@ class VersionState(Struct, frozen=True):
     serving: Sequence[str] | None = None
     is_rejected: bool = False
     """Whether the declared configuration failed, and an earlier one runs instead."""
+    auxiliary: Sequence[str] = ()
+    """The declared tags that no container with a port has, such as a private cache's. They are shown last."""
 
     def __str__(self) -> str:
         """Return the serving version, with any other declared one beside it, as in `v4 (v5 rejected)`."""
-        new = ", ".join(tag for tag in self.declared if tag not in (self.serving or ()))
-        serving = "previous" if self.serving is None else ", ".join(self.serving)
+        new = self._join(tag for tag in self.declared if tag not in (self.serving or ()))
+        serving = "previous" if self.serving is None else self._join(self.serving)
         if self.is_rejected:
             return f"{serving} ({new or 'change'} rejected)"
-        return f"{serving} ({new} pending)" if self.serving and new else ", ".join(self.declared)
+        return f"{serving} ({new} pending)" if self.serving and new else self._join(self.declared)
+
+    def _join(self, tags: Iterable[str]) -> str:
+        return ", ".join(sorted(tags, key=lambda tag: tag in self.auxiliary))
 
 
 def node_running(status: MeshStatus, id_: str) -> NodeStatus | None:
@@ -46,15 +52,18 @@ def change_failure(status: MeshStatus, node: NodeStatus, id_: str) -> Reason | N
 def version_state(status: MeshStatus, node: NodeStatus, id_: str) -> VersionState:
     """Return the declared and the serving version of one of the node's assignments."""
     facts = status.services.get(id_, ServiceFacts())
-    declared = distinct_tags(facts.selected_images().values())
+    images = facts.selected_images()
+    declared, main = distinct_tags(images.values()), distinct_tags(images[each] for each in facts.with_ports)
+    state = VersionState(declared, auxiliary=[tag for tag in declared if main and tag not in main])
     is_reported = node.assignments[id_] not in (BEHIND, PAUSED, STALE, STOPPED, UNKNOWN)
     if not (is_reported and node.has_accepted(status.seq)):
-        return VersionState(declared)
+        return state
     failure, outcomes = change_failure(status, node, id_), node.outcomes.get(id_, ())
     if serving_version(node, id_) is Serving.CURRENT:
-        return VersionState(declared, declared)
+        return replace(state, serving=declared)
     if outcomes and (serving := outcomes[-1].serving):
         selected = {tag_of(image): tag for image, tag in facts.pinned_tags.items()}
-        return VersionState(declared, [selected.get(tag, tag) for tag in serving], failure is not None)
+        tags = [selected.get(tag, tag) for tag in serving]
+        return replace(state, serving=tags, is_rejected=failure is not None)
     # A service whose image is unavailable may never have run.
-    return VersionState(declared, None, failure in (Reason.ROLLED_BACK, Reason.RELEASE_FAILED))
+    return replace(state, is_rejected=failure in (Reason.ROLLED_BACK, Reason.RELEASE_FAILED))

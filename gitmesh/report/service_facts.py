@@ -29,6 +29,8 @@ class ServiceFacts(Struct, frozen=True):
     environment: str = PRODUCTION
     instance_of: str | None = None
     expires: str = ""
+    with_ports: tuple[str, ...] = ()
+    """The containers that publish a port."""
 
     def describe_updates(self) -> str:
         """Return the newer tags, or an empty string."""
@@ -66,6 +68,7 @@ def service_facts(declarations: Iterable[DeclarationOutline], record: Record) ->
             {name: each.image for name, each in spec.containers.items()},
             environment=record.of(id_).environment or PRODUCTION,
             instance_of=record.of(id_).instance_of,
+            with_ports=tuple(name for name, each in spec.containers.items() if each.publish),
         )
         for id_, spec in specs.items()
     }

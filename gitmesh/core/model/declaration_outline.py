@@ -11,6 +11,7 @@ from gitmesh.core.model.mesh import Json
 
 class ContainerOutline(Struct, frozen=True):
     image: str = ""
+    publish: tuple[Json, ...] = ()
 
 
 class ConsumerOutline(Struct, frozen=True):
