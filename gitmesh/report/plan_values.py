@@ -78,7 +78,7 @@ class ValueFilter:
         new_header, new_content = _split_file_header(difference, difference.new or "")
         headers = [each.strip() for each in (old_header, new_header) if each]
         if headers[1:] and old_content == new_content:
-            return ShownDifference(difference, *headers)
+            return ShownDifference(difference, headers[0], headers[1])
         before, shown_before = (each and each.removeprefix(old_header) for each in (difference.old, old))
         after, shown_after = (each and each.removeprefix(new_header) for each in (difference.new, new))
         lines = _diff_lines(before, after, shown_before, shown_after)
