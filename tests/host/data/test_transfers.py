@@ -182,6 +182,17 @@ def test_move_keeps_every_write_and_both_copies(site: Site) -> None:
     assert site.path(OLD, site.progress(OLD).kept["data"][1:] + "/log").read_text() == left
 
 
+def test_list_of_changes_omits_what_stays_on_the_disk(tmp_path: Path) -> None:
+    """Newer versions of rsync refuse a listed file whose folder is excluded."""
+    folder, changes = tmp_path / "a [b]*", tmp_path / "changes"
+    data = [f"deep/{REQUEST_LOG_FOLDER}/file", "file"]
+    for name in (*data, f"{REQUEST_LOG_FOLDER}/requests.log", ".gitmesh.replaced-1/file"):
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).touch()
+    rsync.track_changes(folder, changes, final=True)
+    assert sorted((changes / "files").read_text().split("\0")[:-1]) == [f"./{each}" for each in data]
+
+
 def test_data_set_aside_in_a_mount_point_can_be_purged(site: Site) -> None:
     with small_disk(disk := site.path(OLD, DISK)):
         shutil.copytree(site.path(OLD), disk, dirs_exist_ok=True)

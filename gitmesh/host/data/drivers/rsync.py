@@ -9,7 +9,7 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -74,10 +74,18 @@ def track_changes(folder: Path, changes: Path, *, final: bool) -> None:
         fsops.write(since, str(int(time.time()) - 2).encode())  # file times come from a coarser clock
     if final:
         newer = ("-type", "f", "(", "-newerct", f"@{since.read_text()}", "-o", "-fstype", "tmpfs", ")")
-        run_to_end("find", f"{folder}/", *newer, "-fprintf", f"{changes}/files", r"./%P\0")
+        listed = ("-fprintf", f"{changes}/files", r"./%P\0")
+        run_to_end("find", f"{folder}/", *_skip_non_data(folder), *newer, *listed)
         run_to_end("sync", f"{changes}/files", str(changes))
     else:
         run_to_end("sync", "--file-system", str(folder))
+
+
+def _skip_non_data(folder: Path) -> Iterator[str]:
+    """Yield the arguments that make `find` skip `NOT_DATA`. rsync fails if such a file is listed."""
+    literal = re.sub(r"[][*?\\]", r"\\\g<0>", str(folder))
+    for pattern in NOT_DATA:
+        yield from ("-path", f"{literal}/{pattern}", "-prune", "-o")
 
 
 def copy_folder(origin: RsyncOrigin, into: Path, on_bytes: Callable[[int], None], *, final: bool) -> None:
