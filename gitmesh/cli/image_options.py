@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Any
 
 import click
@@ -36,7 +37,21 @@ _OPTIONS = (
     click.option(
         "--release-command", metavar="COMMAND", help="Run this before each new version, as for migrations."
     ),
-    click.option("--worker", metavar="COMMAND", help="Run this in a second container of the image."),
+    click.option(
+        "--worker",
+        "workers",
+        multiple=True,
+        metavar="COMMAND",
+        help="Run this in another container of the image. Repeat it for more workers.",
+    ),
+)
+
+variable_file_option = click.option(
+    "--from-file",
+    "variable_file",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    metavar="FILE",
+    help="Set the environment variables of a .env file, and encrypt those that may be secret.",
 )
 
 
@@ -60,10 +75,10 @@ class TerminalImagePrompter(Struct, frozen=True):
     yes: bool = False
 
     def ask_port(self, exposed: Sequence[int]) -> str:
-        if exposed:
-            return str(click.prompt("HTTP port", type=click.Choice([*map(str, exposed), NONE])))
-        click.echo("The image exposes no port. The application receives your answer in PORT.")
-        return str(click.prompt(f"HTTP port, or `{NONE}`", default="8080", value_proc=_valid("port")))
+        listed = f"the ports {', '.join(map(str, exposed))}" if exposed[1:] else "no HTTP port"
+        click.echo(f"The image exposes {listed}. The application receives your answer in PORT.")
+        default = None if exposed else "8080"
+        return str(click.prompt(f"HTTP port, or `{NONE}`", default=default, value_proc=_valid("port")))
 
     def ask_health_path(self) -> str:
         if self.yes:

@@ -46,6 +46,8 @@ class ImageLine(Struct, frozen=True, kw_only=True):
     start: Mapping[str, Json] = {}
     """The explicit `user`, `entrypoint` and `command` settings."""
     mounted: tuple[str, ...] = ()
+    http_port: str = ""
+    """The port in the `http` shorthand, if the container uses that."""
     versions: tags.VersionRange | None = None
     maintained: Mapping[str, str] = {}
     """The last day on which the makers maintain each series, in ISO format."""
@@ -211,6 +213,7 @@ def image_lines(file: str, document: Json, base: Json = None) -> Iterator[ImageL
                     upgrade=_as_mapping(part.get("upgrade")),
                     start=start,
                     mounted=mounted,
+                    http_port=str(part.get("http", "")).partition("/")[0],
                     versions=_parse_range(part.get("versions")),
                     maintained=_parse_maintained(part.get("maintained")),
                     is_sidecar=part.get("versions") != application.get("versions"),
@@ -364,11 +367,12 @@ def _image_change_warnings(line: ImageLine, old: RemoteImage | None, new: Remote
             f"the new image runs as `{new.user or 'root'}`, who may be unable to write to the existing data "
             "unless you set `user`"
         )
-    if old is not None and new.ports and (gone := sorted({*old.ports} - {*new.ports})):
-        yield (
-            f"the new image exposes the ports {sorted(new.ports)}, but `listens` may still be set to "
-            f"{gone[0]}"
-        )
+    gone = sorted({*old.ports} - {*new.ports}) if old is not None and new.ports else []
+    exposed = f"the new image exposes the ports {sorted(new.ports)}"
+    if line.http_port in map(str, gone):
+        yield f"{exposed}, but `http` is set to {line.http_port}"
+    elif gone and not line.http_port:
+        yield f"{exposed}, but `listens` may still be set to {gone[0]}"
 
 
 def _copied_setting_warnings(line: ImageLine, old: Json, new: Json) -> list[str]:

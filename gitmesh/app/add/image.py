@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
 
 from gitmesh.app.add.draft import DraftListener
-from gitmesh.app.add.image_module import describe_module, module_document
+from gitmesh.app.add.image_module import describe_module, key_gate, module_document, module_files
 from gitmesh.app.add.image_reference import parse_image
-from gitmesh.app.add.image_request import NONE, ImageOptions, ImagePrompter, ImageRequest
+from gitmesh.app.add.image_request import ImageOptions, ImagePrompter, ImageRequest
+from gitmesh.app.add.image_revision import ExistingModule
 from gitmesh.app.add.image_settings import check_options, decide_settings
 from gitmesh.app.edits.assign import assignable_module
 from gitmesh.app.errors import CommandError, UsageError
@@ -20,19 +21,14 @@ from gitmesh.app.images.registry_logins import with_logins
 from gitmesh.app.images.updates import ImageLookups, select_for_tag, updated_definitions
 from gitmesh.app.workspace.arguments import name_owner
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.shipped import missing_contracts, shipped_modules
-from gitmesh.catalogue.bundled import module_path
-from gitmesh.composefile.emit.module_yaml import UnwritableModuleError, format_document
+from gitmesh.app.workspace.shipped import shipped_modules
 from gitmesh.core.model.declaration import registry_of
-from gitmesh.core.model.format_keys import KeyGate
-from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.ids import NAME, module_of
-from gitmesh.core.model.image_overrides import module_with_images, pin_of
+from gitmesh.core.model.image_overrides import image_owners, module_with_images, pin_of
 from gitmesh.core.model.image_versions import repository, tag_of
-from gitmesh.core.model.mesh import Json, Mesh, Module, Registry
+from gitmesh.core.model.mesh import Mesh, Module, Registry
 from gitmesh.images.registry import RegistryError, RemoteImage, inspect, needs_login, why_unavailable
 from gitmesh.images.update import ImageUpdate
-from gitmesh.repo.yaml.document import read
 
 
 class ImageDraft(Struct, frozen=True):
@@ -53,7 +49,7 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
     listener: DraftListener
 
     def draft(self, prompter: ImagePrompter | None) -> ImageDraft:
-        """Write the module, or check that the existing one is what the request asks for."""
+        """Write the module, or compare the existing one with the image and the options."""
         image, options = parse_image(self.request.reference), self.request.options
         check_options(options)
         existing = self._existing_module(image)
@@ -65,8 +61,7 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
         pinned = running or f"{image.partition('@')[0]}@{seen.digest}"
         images = {image: seen}
         if existing:
-            self._check_same_options(existing, seen)
-            return ImageDraft(pinned, PinnedFiles({}, images))
+            return ImageDraft(pinned, PinnedFiles(self._revised_files(existing, image, seen), images))
         files = self._module_files(pinned, seen, prompter)
         return ImageDraft(pinned, PinnedFiles(files, images))
 
@@ -74,12 +69,13 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
         """Return a module that suits the same nodes as the real one, for an image that is not built yet."""
         image, options = parse_image(self.request.reference), self.request.options
         check_options(options)
-        if self._existing_module(image):
-            return PinnedFiles({})
+        if existing := self._existing_module(image):
+            return PinnedFiles(self._revised_files(existing, image, None))
         seen = RemoteImage(digest=f"sha256:{'1' * 64}", ports=(8080,))
         settings = decide_settings(image, seen, options, None)
         pinned = f"{image.partition('@')[0]}@{seen.digest}"
-        return PinnedFiles(self._files_of(module_document(self.source, pinned, settings, self._gate)))
+        document = module_document(self.source, pinned, settings, key_gate(self.head))
+        return PinnedFiles(module_files(self.head, document))
 
     @property
     def command(self) -> str:
@@ -92,15 +88,10 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
             ("--health", options.health),
             ("--user", options.user),
             ("--release-command", options.release_command),
-            ("--worker", options.worker),
+            *(("--worker", each) for each in options.workers),
         )
         start = request.command or ("gitmesh", "add", request.reference, "--name", self.source)
         return shlex.join((*start, *(word for flag, value in given if value for word in (flag, value))))
-
-    @property
-    def _gate(self) -> KeyGate:
-        named = self.head.mesh.gitmesh
-        return KeyGate(named or FIRST_RELEASE, named)
 
     def _existing_module(self, image: str) -> Module | None:
         """Return the module if it runs the image's repository, or None if its name is free."""
@@ -155,47 +146,24 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
         self, image: str, seen: RemoteImage, prompter: ImagePrompter | None
     ) -> dict[str, bytes]:
         settings = decide_settings(image, seen, self.request.options, prompter)
-        document = module_document(self.source, image, settings, self._gate)
+        document = module_document(self.source, image, settings, key_gate(self.head))
         self.listener.show_notes(list(describe_module(document, settings)))
-        return self._files_of(document)
+        return module_files(self.head, document)
 
-    def _files_of(self, document: dict[str, Json]) -> dict[str, bytes]:
-        """Return the module's file, and the contracts that the mesh lacks for it."""
-        try:
-            files = {module_path(self.source): format_document(document)}
-        except UnwritableModuleError as error:
-            raise CommandError(str(error)) from None
-        wanted = (each["module"] for each in document.get("requires", {}).values() if "module" in each)
-        return files | missing_contracts(self.head, (f"contracts/{each}.yaml" for each in wanted))
-
-    def _check_same_options(self, module: Module, seen: RemoteImage) -> None:
-        """Refuse options that would write another module, because the operator may have edited this one."""
-        if self.request.options == ImageOptions():
-            return
-        path = module.at.file
-        written = read(path, self.tree.files[path])[0]
-        application = next(iter(written["containers"].values()))
-        image, answers = application.get("image", ""), _EarlierAnswers(str(application.get("http", NONE)))
-        settings = decide_settings(image, seen, self.request.options, answers)
-        if module_document(self.source, image, settings, self._gate) != written:
-            instance = "" if self.name == self.source else f" --instance {self.name}"
-            raise UsageError(
-                f"{path} already exists, and differs from these options; nothing was written\n"
-                "edit that file instead, then run:",
-                f"gitmesh add {self.source}{instance}",
-            )
-
-
-class _EarlierAnswers(Struct, frozen=True):
-    """An `ImagePrompter` that repeats the answers in a container's `http` setting."""
-
-    http: str
-
-    def ask_port(self, exposed: Sequence[int]) -> str:
-        return self.http.partition("/")[0]
-
-    def ask_health_path(self) -> str:
-        return "".join(self.http.partition("/")[1:])
+    def _revised_files(self, module: Module, image: str, seen: RemoteImage | None) -> dict[str, bytes]:
+        """Return the changes that the options make to a module. Raises UsageError."""
+        owners = (name for name in module.containers if name in image_owners(module))
+        existing = ExistingModule(
+            checkout=self.tree,
+            name=self.source,
+            container=next(e for e in owners if repository(module.containers[e].image) == repository(image)),
+            bystanders=[
+                each.id for each in self.tree.services_running(self.source) if each.module != self.name
+            ],
+        )
+        revision = existing.revise(self.request.options, seen)
+        self.listener.show_notes(revision.notes)
+        return dict(revision.files)
 
 
 def _image_of(module: Module, image: str) -> str | None:

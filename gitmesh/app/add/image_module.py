@@ -1,7 +1,9 @@
-"""Write the module that runs an image as a twelve-factor application."""
+"""Write the module that runs an image as a twelve-factor application, and read its settings back."""
 
 from __future__ import annotations
 
+import re
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 
@@ -9,12 +11,16 @@ from msgspec import Struct
 
 from gitmesh.app.add.image_request import BackingService
 from gitmesh.app.add.image_settings import ImageSettings
+from gitmesh.app.errors import CommandError
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.shipped import missing_contracts
 from gitmesh.catalogue.bundled import module_path, release_files
 from gitmesh.composefile.common.words import to_module_name
+from gitmesh.composefile.emit.module_yaml import UnwritableModuleError, format_document
 from gitmesh.composefile.emit.update_order import why_stop_first
 from gitmesh.core.model.declaration import START_FIRST
 from gitmesh.core.model.format_keys import KeyGate, KeyScope
-from gitmesh.core.model.format_versions import V0_2, V0_4, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_4, can_read
 from gitmesh.core.model.mesh import ANYBODY, Json
 from gitmesh.core.model.schedule import RELEASE
 from gitmesh.repo.load.http_shorthand import PORT, ROUTE
@@ -83,14 +89,14 @@ def module_document(name: str, image: str, settings: ImageSettings, gate: KeyGat
     """Return the module for the pinned `image`. It leaves out the optional keys that `gate` would refuse."""
     wirings = [_WIRING[each] for each in settings.backing]
     requires = {key: value for each in wirings for key, value in each.requires.items()}
-    mounts = _name_directories(settings.volumes)
+    mounts = _name_directories(settings.volumes, settings.directories)
     requires |= {each: {"host": "directory"} for each in mounts.values()}
     after = {"after": [_REDIS]} if BackingService.REDIS in settings.backing else {}
 
     main = "web" if settings.port else "app"
     containers = {main: _application(image, settings, wirings, mounts, gate) | after}
-    if settings.worker:
-        containers["worker"] = {"like": main, **_escaped_commands(settings.worker)}
+    for name_of_worker, start in _named_workers(settings).items():
+        containers[name_of_worker] = {"like": main, **_escaped_commands(start)}
     if after:
         containers[_REDIS] = _private_redis(gate)
     release = {"at": _release_event(settings), "like": main, **_escaped_commands(settings.release), **after}
@@ -100,6 +106,78 @@ def module_document(name: str, image: str, settings: ImageSettings, gate: KeyGat
     if settings.port and not why_stop_first(parts, main, gate.formats):
         containers[main]["update"] = START_FIRST
     return {"module": name, **parts}
+
+
+def key_gate(checkout: Checkout) -> KeyGate:
+    named = checkout.mesh.gitmesh
+    return KeyGate(named or FIRST_RELEASE, named)
+
+
+def module_files(checkout: Checkout, document: dict[str, Json]) -> dict[str, bytes]:
+    """Return the module's file, and the contracts that the mesh lacks for it. Raises CommandError."""
+    try:
+        files = {module_path(document["module"]): format_document(document)}
+    except UnwritableModuleError as error:
+        raise CommandError(str(error)) from None
+    wanted = (each["module"] for each in document.get("requires", {}).values() if "module" in each)
+    return files | missing_contracts(checkout, (f"contracts/{each}.yaml" for each in wanted))
+
+
+def written_settings(document: Mapping[str, Json], container: str) -> ImageSettings:
+    """Return the settings of a valid module. They reproduce it, unless the operator has edited it."""
+    containers, jobs = document["containers"], document.get("jobs") or {}
+    application = containers[container]
+    port, slash, path = str(application.get("http", "")).partition("/")
+    health = application["health"] if isinstance(application.get("health"), dict) else {}
+    within = re.fullmatch(r"([0-9]+)s", str(health.get("within", "")))
+    mounts = application.get("mounts") or {}
+    release = jobs.get("release") or next((each for each in jobs.values() if each.get("at") == RELEASE), {})
+    return ImageSettings(
+        port=int(port) if port.isdecimal() else None,
+        health_path=slash + path or None,
+        health_command=_written_commands(health).get("command", []),
+        startup_seconds=int(within[1]) if within else 0,
+        user=str(application["user"]) if "user" in application else None,
+        volumes=[*mounts, *application.get("tmpfs", ())],
+        directories={path: name for path, name in mounts.items() if isinstance(name, str)},
+        discarded=list(application.get("image-paths", ())),
+        backing=[each for each in BackingService if _has_backing(document, each)],
+        release=_written_commands(release),
+        workers=[_written_commands(each) for each in containers.values() if each.get("like") == container],
+    )
+
+
+def with_kept_parts(document: dict[str, Json], written: Mapping[str, Json]) -> dict[str, Json]:
+    """Return `document` with the parts of the `written` module that the `image` commands maintain."""
+    containers = dict(document["containers"])
+    if _REDIS in containers and _REDIS in written["containers"]:
+        containers[_REDIS] = written["containers"][_REDIS]
+    return document | _without_empty({"containers": containers, "exceptions": written.get("exceptions")})
+
+
+def _has_backing(document: Mapping[str, Json], backing: BackingService) -> bool:
+    if backing is BackingService.REDIS:
+        return _REDIS in document["containers"]
+    (wanted,) = _WIRING[backing].requires.values()
+    return any(each.get("module") == wanted["module"] for each in (document.get("requires") or {}).values())
+
+
+def _written_commands(part: Mapping[str, Json]) -> dict[str, list[str]]:
+    keys = (key for key in ("entrypoint", "command") if isinstance(part.get(key), list))
+    return {key: [str(each).replace("$${", "${") for each in part[key]] for key in keys}
+
+
+def _named_workers(settings: ImageSettings) -> dict[str, Mapping[str, Sequence[str]]]:
+    numbered = enumerate(settings.workers, 1)
+    return {"worker" if number == 1 else f"worker-{number}": start for number, start in numbered}
+
+
+def command_notes(settings: ImageSettings) -> Iterator[str]:
+    """Yield each whole command line, because only the operator knows whether the entrypoint belongs in it."""
+    for name, start in {"release": settings.release, **_named_workers(settings)}.items():
+        if start:
+            words = (*start.get("entrypoint", settings.entrypoint), *start.get("command", ()))
+            yield f"{name} runs: {shlex.join(words)}"
 
 
 def describe_module(document: Mapping[str, Json], settings: ImageSettings) -> Iterator[str]:
@@ -117,6 +195,7 @@ def describe_module(document: Mapping[str, Json], settings: ImageSettings) -> It
         yield f"it keeps {', '.join(settings.volumes)}; other files are lost at each restart"
     else:
         yield "it has no --volume, so the files that it writes are lost at each restart"
+    yield from command_notes(settings)
     if settings.release:
         yield from _release_notes(settings)
 
@@ -164,6 +243,7 @@ def _application(
         "env-file": env_file if secrets else None,
         "files": {path: text for each in wirings for path, text in each.files.items()},
         "mounts": mounts,
+        "image-paths": list(settings.discarded),
     }
     return _without_empty(container)
 
@@ -197,11 +277,12 @@ def _private_redis(gate: KeyGate) -> dict[str, Json]:
     return _without_empty(container)
 
 
-def _name_directories(paths: Sequence[str]) -> dict[str, str]:
-    """Map each path to a requirement name. A single directory is `data`."""
+def _name_directories(paths: Sequence[str], existing: Mapping[str, str]) -> dict[str, str]:
+    """Map each path to a requirement name, and keep the `existing` names. A single directory is `data`."""
     taken = {PORT, ROUTE, "consumer", *(name for each in _WIRING.values() for name in each.requires)}
-    names = {}
-    for path in paths:
+    taken.update(existing.values())
+    names = dict(existing)
+    for path in (each for each in paths if each not in existing):
         name = stem = to_module_name(PurePosixPath(path).name) if paths[1:] else "data"
         number = 1
         while name in taken:

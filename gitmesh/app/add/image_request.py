@@ -26,7 +26,7 @@ class BackingService(StrEnum):
 
 
 class ImageOptions(Struct, frozen=True, kw_only=True):
-    """The operator's choices for a new module, as typed. The image decides what they leave open."""
+    """The operator's choices, as typed. The image or the existing module decides what they leave open."""
 
     port: str | None = None
     """The HTTP port's number, or `NONE`."""
@@ -37,7 +37,7 @@ class ImageOptions(Struct, frozen=True, kw_only=True):
     """Paths to keep besides the image's volumes, or `NONE` to ignore those."""
     backing: Sequence[BackingService] = ()
     release_command: str | None = None
-    worker: str | None = None
+    workers: Sequence[str] = ()
 
 
 class ImageRequest(Struct, frozen=True, kw_only=True):

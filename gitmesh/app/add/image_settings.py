@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import PurePosixPath
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.app.add.image_request import NONE, BackingService, ImageOptions, ImagePrompter
 from gitmesh.app.errors import UsageError
@@ -24,13 +25,17 @@ from gitmesh.composefile.common.module_schema import schema_problem
 from gitmesh.composefile.common.words import is_cache, is_port
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json
-from gitmesh.images import ImageFacts, facts_of
+from gitmesh.images import ImageFacts, facts_of, unmounted_paths
 from gitmesh.images.registry import RemoteImage
 
 _DATABASES = frozenset((BackingService.POSTGRES, BackingService.MARIADB))
 _TLS_PORTS = (443, 8443)
 _TIMINGS = {"interval": "Interval", "timeout": "Timeout", "start_period": "StartPeriod"}
 _SHELL_SYNTAX = re.compile(r"[$&|;<>`*\n]|^\s*\w+=")
+_WRAPPER = re.compile(
+    r".*entrypoint.*|.*\.(?:ba)?sh|(?:.*-)?init|tini(?:-static)?|catatonit|env|gosu|su-exec"
+)
+_SUBCOMMAND = re.compile(r"[a-z][a-z_-]*")
 
 
 class ImageSettings(Struct, frozen=True, kw_only=True):
@@ -43,10 +48,16 @@ class ImageSettings(Struct, frozen=True, kw_only=True):
     """How long the image's health check allows for starting, or 0."""
     user: str | None
     volumes: Sequence[str]
+    directories: Mapping[str, str] = {}
+    """The names that a module already has for `volumes`. Another name would lose the data."""
+    discarded: Sequence[str] = ()
+    """The image's volumes that deliberately have no directory."""
     backing: Sequence[BackingService]
     release: Mapping[str, Sequence[str]]
-    worker: Mapping[str, Sequence[str]]
-    """Both have the `command` or the `entrypoint` to run, or are empty."""
+    """The `command` or the `entrypoint` to run, or nothing. Each worker has one of them too."""
+    workers: Sequence[Mapping[str, Sequence[str]]]
+    entrypoint: Sequence[str] = ()
+    """The image's entrypoint, which precedes a `command`."""
 
     @property
     def has_database(self) -> bool:
@@ -72,7 +83,8 @@ def check_options(options: ImageOptions) -> None:
     if _DATABASES.issubset(options.backing):
         raise UsageError("DATABASE_URL can name only one database\npass --with postgres or --with mariadb")
     _split_command("--release-command", options.release_command)
-    _split_command("--worker", options.worker)
+    for each in options.workers:
+        _split_command("--worker", each)
 
 
 def decide_settings(
@@ -95,7 +107,7 @@ def decide_settings(
         path = _parse_health_path(answer) if answer and answer != NONE else None
 
     times = {key: check[name] // 10**9 for key, name in _TIMINGS.items() if check.get(name)}
-    return ImageSettings(
+    settings = ImageSettings(
         port=port,
         health_path=path,
         health_command=command,
@@ -104,8 +116,71 @@ def decide_settings(
         volumes=_choose_volumes(image, options.volumes, facts, seen),
         backing=[each for each in BackingService if each in options.backing],
         release=_start_settings(_split_command("--release-command", options.release_command), seen),
-        worker=_start_settings(_split_command("--worker", options.worker), seen),
+        workers=[_start_settings(_split_command("--worker", each), seen) for each in options.workers],
+        entrypoint=seen.config.get("Entrypoint") or (),
     )
+    return replace(settings, discarded=undecided_volumes(settings, seen))
+
+
+def revise_settings(current: ImageSettings, options: ImageOptions, seen: RemoteImage) -> ImageSettings:
+    """Return a module's settings with the options. An omitted option removes nothing. Raises UsageError."""
+    backing = [each for each in BackingService if each in (*current.backing, *options.backing)]
+    port = options.port or str(current.port or NONE)
+    check_options(replace(options, port=port, backing=backing if options.backing else ()))
+    given = (str(PurePosixPath(each)) for each in options.volumes if each != NONE)
+    release = _split_command("--release-command", options.release_command)
+    keeps_release = not release or _is_same_command(current.release, release)
+    wanted = replace(
+        current,
+        port=None if port == NONE else int(port),
+        user=options.user or current.user,
+        volumes=list(dict.fromkeys((*current.volumes, *given))),
+        backing=backing,
+        release=current.release if keeps_release else _start_settings(release, seen),
+        workers=_revise_workers(current.workers, options.workers, seen),
+        entrypoint=seen.config.get("Entrypoint") or (),
+    )
+    if options.health is not None:
+        path = None if options.health == NONE else options.health
+        wanted = replace(wanted, health_path=path, health_command=[])
+    elif options.port == NONE:
+        wanted = replace(wanted, health_path=None)
+    discarded = [each for each in current.discarded if each not in wanted.volumes[len(current.volumes) :]]
+    if NONE in options.volumes:
+        discarded += undecided_volumes(wanted, seen)
+    return replace(wanted, discarded=discarded)
+
+
+def undecided_volumes(settings: ImageSettings, seen: RemoteImage) -> list[str]:
+    """Return the image's volumes that are neither kept nor deliberately discarded."""
+    paths = (str(PurePosixPath("/", each)) for each in _data_volumes(seen))
+    unmounted = unmounted_paths(filter(_is_mountable, paths), settings.volumes)
+    return [each for each in unmounted if each not in settings.discarded]
+
+
+def _revise_workers(
+    current: Sequence[Mapping[str, Sequence[str]]], options: Sequence[str], seen: RemoteImage
+) -> list[Mapping[str, Sequence[str]]]:
+    """Add the new workers. A lone new command could also be meant as a replacement, so it is refused."""
+    given = [_split_command("--worker", each) for each in options]
+    new = [words for words in given if not any(_is_same_command(each, words) for each in current)]
+    if new and len(given) - len(new) < len(current):
+        raise UsageError(
+            "the module has a worker with another command\n"
+            "to add a worker, pass --worker for each one; to change a command, edit the module"
+        )
+    return [*current, *(_start_settings(words, seen) for words in new)]
+
+
+def _is_same_command(start: Mapping[str, Sequence[str]], words: Sequence[str]) -> bool:
+    """Return whether `_start_settings` could have returned `start` for these words and some image."""
+    program, *arguments = [*start.get("entrypoint", ()), *start.get("command", ())] or [""]
+    return words[0] in (program, PurePosixPath(program).name) and arguments == words[1:]
+
+
+def _data_volumes(seen: RemoteImage) -> list[str]:
+    """Return the volumes except caches, which end with their container to allow start-first updates."""
+    return [each for each in declared_volumes(seen.config) if not is_cache(*each.split("/"))]
 
 
 def _is_mountable(path: str) -> bool:
@@ -180,9 +255,8 @@ def _check_command(check: Mapping[str, Json]) -> list[str]:
 def _choose_volumes(
     image: str, given: Sequence[str], facts: ImageFacts | None, seen: RemoteImage
 ) -> list[str]:
-    """Return the directories to keep. Caches end with their container, which allows start-first updates."""
-    declared = [each for each in declared_volumes(seen.config) if not is_cache(*each.split("/"))]
-    own = () if NONE in given else (*(facts.content_of(image) if facts else ()), *declared)
+    """Return the directories to keep."""
+    own = () if NONE in given else (*(facts.content_of(image) if facts else ()), *_data_volumes(seen))
     paths = [str(PurePosixPath("/", each)) for each in (*given, *own) if each != NONE]
     if unusable := [each for each in paths if not _is_mountable(each)]:
         raise UsageError(
@@ -215,5 +289,16 @@ def _start_settings(words: Sequence[str], seen: RemoteImage) -> dict[str, Sequen
     program = PurePosixPath(entrypoint[0]).name
     if words[0] == program:  # an image without a shell often keeps it outside PATH
         return {"entrypoint": [entrypoint[0], *words[1:]]}
-    is_application = not arguments or arguments[0].startswith("-")
-    return {"entrypoint" if is_application or PurePosixPath(words[0]).name == program else "command": words}
+    takes_words = PurePosixPath(words[0]).name != program and _takes_words(entrypoint, arguments, words)
+    return {"command" if takes_words else "entrypoint": words}
+
+
+def _takes_words(entrypoint: Sequence[str], arguments: Sequence[str], words: Sequence[str]) -> bool:
+    """Return whether the entrypoint is a wrapper, or `words` are of the same kind as its `arguments`."""
+    if not arguments or arguments[0].startswith("-"):
+        return False
+    if entrypoint[-1] in ("--", "exec") or _WRAPPER.fullmatch(PurePosixPath(entrypoint[-1]).name):
+        return True
+    if suffix := PurePosixPath(arguments[0]).suffix:  # a script for an interpreter
+        return PurePosixPath(words[0]).suffix == suffix
+    return words[0] != "sh" and all(_SUBCOMMAND.fullmatch(each) for each in (arguments[0], words[0]))

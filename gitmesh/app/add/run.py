@@ -17,10 +17,17 @@ from gitmesh.app.add.image import ImageAddition, with_digest, with_image
 from gitmesh.app.add.image_request import ImagePrompter, ImageRequest
 from gitmesh.app.add.instance import source_module
 from gitmesh.app.add.unfinished import added_node, adds_only
+from gitmesh.app.add.variables import prepare_with_variables, rehearse
 from gitmesh.app.add.wiring import Connection, connections
 from gitmesh.app.edits.assign import AssignOptions, AssignPrompter
 from gitmesh.app.errors import CommandError
-from gitmesh.app.images.bundled import bundled_consumers, superseded_image_notes, untested_notes, update_notes
+from gitmesh.app.images.bundled import (
+    PinnedFiles,
+    bundled_consumers,
+    superseded_image_notes,
+    untested_notes,
+    update_notes,
+)
 from gitmesh.app.nodes.proxy_setup import proxy_instructions
 from gitmesh.app.nodes.site import Site, SiteProbe, first_login, read_secret
 from gitmesh.app.publish.base import Base, prepare_clone
@@ -53,6 +60,8 @@ class AddRequest(Struct, frozen=True, kw_only=True):
     """The module to run, if `name` is a named instance."""
     secrets: Mapping[str, Secret] = field(default_factory=dict)
     """The values of supplied secrets, by requirement or by a key such as `env.NAME`."""
+    variable_file: Path | None = None
+    """A `.env` file with variables for the service."""
     image: ImageRequest | None = None
     """The image from which to write the module `instance_of` or `name`, unless the mesh has that module."""
 
@@ -112,14 +121,14 @@ def add_service(
         alerts = AlertSetup(name, request.wishes, request.secrets).complete(tree, alert_prompter)
         preferred = alerts.select_node(tree, request.node)
         request = replace(request, node=preferred, wishes=alerts.wishes, secrets=alerts.secrets)
-    addition, image = _addition(request, head, tree, listener, prompter), None
+    addition, image = addition_of(request, head, tree, listener, prompter), None
     if request.image:
         from_image = _image_addition(request.image, addition)
         image = from_image.draft(image_prompter)
-        addition = replace(addition, generated=image.files, command=from_image.command)
+        addition = replace(with_module_files(addition, image.files), command=from_image.command)
     # Reported first, because an outdated module may be the reason why an option is rejected.
     listener.show_notes(list(update_notes(tree, [source])))
-    node, after = addition.prepare(request.node)
+    node, after = prepare_with_variables(addition, request.node, request.variable_file)
     if image and not head.assignments_of(name):
         after = with_image(after, f"{name}@{node}", image.image)
     wired = list(connections(after.resolve()[0], f"{name}@{node}"))
@@ -148,16 +157,19 @@ def add_service(
 
 
 def select_image_node(request: AddRequest, listener: AddListener, prompter: AssignPrompter | None) -> Node:
-    """Return the node for the request's image before that is built. Pass its name on as `request.node`."""
+    """Check the request before its image is built, and return the node. Pass that on as `request.node`."""
     assert request.image is not None
     head, tree = open_mesh(request.folder, _update_clone(request, listener).commit), open_mesh(request.folder)
-    addition = _addition(request, head, tree, listener, prompter)
+    addition = addition_of(request, head, tree, listener, prompter)
     from_image = _image_addition(request.image, addition)
     addition = replace(addition, generated=from_image.provisional_files(), command=from_image.command)
-    return require_node(head.mesh, addition.select_node(request.node))
+    node = require_node(head.mesh, addition.select_node(request.node))
+    wishes = replace(request.wishes, places=())  # the image's volumes are not known yet
+    rehearse(replace(addition, wishes=wishes), node.name, request.variable_file)
+    return node
 
 
-def _addition(
+def addition_of(
     request: AddRequest,
     head: Checkout,
     tree: Checkout,
@@ -174,6 +186,14 @@ def _addition(
         listener=listener,
         secrets=request.secrets,
     )
+
+
+def with_module_files(addition: Addition, files: PinnedFiles) -> Addition:
+    """Return the addition with a new or changed module, whose requirements it connects."""
+    wishes, running = addition.wishes, addition.head.assignments_of(addition.name)
+    if files.changes and running and wishes == AssignOptions():
+        wishes = AssignOptions(environment=running[0].environment)  # only a wish drafts a service again
+    return replace(addition, generated=files, wishes=wishes)
 
 
 def _image_addition(image: ImageRequest, addition: Addition) -> ImageAddition:

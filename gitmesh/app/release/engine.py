@@ -7,11 +7,13 @@ import os
 import platform
 import re
 import shutil
+import socket
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from msgspec import Struct
 
@@ -30,6 +32,7 @@ ENGINES = ("docker", "podman")
 """In the order of preference. A Dockerfile may rely on Docker's extensions."""
 _STDERR = 2
 _PROBE_SECONDS = 30
+_CONNECT_SECONDS = 5
 _PUSHED_DIGEST = re.compile(r"digest: (sha256:[0-9a-f]{64})")
 _EMULATORS = Path("/proc/sys/fs/binfmt_misc")
 _QEMU_NAMES = {"amd64": "x86_64", "arm64": "aarch64"}
@@ -88,6 +91,11 @@ class BuildEngine(Struct, frozen=True):
                 digest = self._push_with_podman(image, reference, folder, has_login=login is not None)
             else:
                 digest = self._push_with_docker(image, reference, folder, has_login=login is not None)
+        if digest is None and (why := _why_unreachable(host)):
+            raise CommandError(
+                f"{self.name} could not push {reference}, and this machine cannot connect to {host}: {why}\n"
+                "check the registry's name and port, and that it runs"
+            )
         if digest is None:
             authorities = f"/etc/{'containers' if self.name == 'podman' else 'docker'}/certs.d/{host}/ca.crt"
             raise CommandError(
@@ -164,6 +172,18 @@ def find_engine(requested: str | None) -> BuildEngine:
         problems.append(f"{name} does not work: {cause}")
     listed = "".join(f"\n  {each}" for each in problems)
     raise CommandError(f"cannot build on this machine:{listed}\ninstall or start podman or Docker")
+
+
+def _why_unreachable(host: str) -> str:
+    """Return why the registry accepts no connection, or "" if it does or a proxy may reach it."""
+    if os.environ.get("HTTPS_PROXY") or os.environ.get("https_proxy"):
+        return ""
+    address = urlsplit(f"//{host}")
+    try:
+        with socket.create_connection((address.hostname, address.port or 443), _CONNECT_SECONDS):
+            return ""
+    except (OSError, ValueError) as error:
+        return str(error)
 
 
 def _environment() -> dict[str, str]:

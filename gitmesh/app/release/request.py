@@ -7,22 +7,23 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.app.add.image_request import ImageOptions, ImagePrompter
 from gitmesh.app.add.run import AddRequest, AddResult
-from gitmesh.app.edits.assign import AssignPrompter
+from gitmesh.app.edits.assign import AssignOptions, AssignPrompter
 from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.release.source import BuildSource
 
 
 class ReleaseRequest(Struct, frozen=True, kw_only=True):
-    """A release of `source` as `service`, whose wishes and `image_options` apply only to a new service."""
+    """A release of `source` as `service`. `image_options` concern its module."""
 
     service: AddRequest
     source: BuildSource
     image_options: ImageOptions = ImageOptions()
     secret_files: Sequence[Path] = ()
-    """The files from which the secrets of `service` were read."""
+    """The files from which the secrets and variables of `service` are read."""
     repository: str | None = None
     containers: Sequence[str] = ()
     engine: str | None = None
@@ -35,6 +36,13 @@ class ReleaseRequest(Struct, frozen=True, kw_only=True):
     @property
     def module(self) -> str:
         return self.service.instance_of or self.service.name
+
+    @property
+    def has_service_options(self) -> bool:
+        """Return whether any option configures the service, and does not only select it."""
+        service = self.service
+        has_wishes = replace(service.wishes, environment=None) != AssignOptions()
+        return bool(has_wishes or service.secrets or service.variable_file)
 
     def build_words(self, start: Path) -> list[str]:
         """Return the directory and the options that repeat this build and push from the directory `start`."""
@@ -59,7 +67,7 @@ class ReleaseResult(Struct, frozen=True, kw_only=True):
 
     services: Sequence[str] = ()
     image: str | None = None
-    """The pushed `REPOSITORY:TAG@DIGEST`. It is None if an earlier step awaits a merge or an approval."""
+    """The released `REPOSITORY:TAG@DIGEST`. It is None if an earlier step awaits a merge or an approval."""
     is_changed: bool = True
     addresses: Sequence[str] = ()
     pull_request: PushedBranch | None = None

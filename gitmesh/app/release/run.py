@@ -9,12 +9,13 @@ from pathlib import Path
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gitmesh.app.add.image_request import NONE, ImageOptions, ImageRequest
-from gitmesh.app.add.image_settings import decide_settings
+from gitmesh.app.add.draft import changed_paths
+from gitmesh.app.add.image_request import NONE, ImageRequest
+from gitmesh.app.add.image_settings import check_options, decide_settings
 from gitmesh.app.add.run import AddListener, AddResult, add_service, find_proposed, select_image_node
 from gitmesh.app.edits.assign import AssignOptions
 from gitmesh.app.edits.save_edits import write_changes
-from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.images.bundled import update_notes
 from gitmesh.app.images.registry_logins import with_logins
 from gitmesh.app.images.updates import look_up_images, open_for_images, updated_definitions
@@ -23,7 +24,9 @@ from gitmesh.app.nodes.site import Site
 from gitmesh.app.publish.base import Base, prepare_clone
 from gitmesh.app.publish.publisher import MeshChange, publish, require_separable
 from gitmesh.app.publish.pull_requests import PushedBranch
+from gitmesh.app.release.configure import ReleaseOptions
 from gitmesh.app.release.engine import BuildEngine, BuiltImage, find_engine
+from gitmesh.app.release.intent import ReleaseAction, decide_first_release, decide_update
 from gitmesh.app.release.private_files import private_file_warning
 from gitmesh.app.release.proposals import mark_proposal
 from gitmesh.app.release.push_login import find_push_login
@@ -34,12 +37,12 @@ from gitmesh.app.release.target import (
     default_repository,
     pin_owners,
     released_lines,
-    released_services,
 )
 from gitmesh.app.waiting.after_push import log_in_to_git_host
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.composefile.common.image_defaults import declared_volumes
 from gitmesh.core.model.declaration import registry_of
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Node, Registry
@@ -53,16 +56,27 @@ _REGISTRY = "registry"
 
 
 def release_source(request: ReleaseRequest, listener: AddListener) -> ReleaseResult:
-    """Build, push and publish. The mesh changes only after the build and the push. Raises CommandError."""
-    service = request.service
-    release = _Release(request, listener, find_engine(request.engine), OperatorClone(service.folder))
-    base, head = release.update_clone()
+    """Decide, check, build, push and publish. The mesh changes only after the push. Raises CommandError."""
+    service, clone = request.service, OperatorClone(request.service.folder)
+    check_options(request.image_options)
+    engine = find_engine(request.engine)
+    base, head = _update_clone(clone, request)
     remember_mesh(request.source, service.name, service.folder)
-    if services := released_services(head, service.name, service.node):
-        result = release.update_services(base, head, services)
+    intent = decide_update(request, head) or decide_first_release(
+        request, head, open_for_images(clone.folder)
+    )
+    listener.show_notes(intent.notes)
+    release = _Release(intent.request, intent.action, listener, engine, clone)
+    if intent.action is ReleaseAction.UPDATE:
+        result = release.update_services(base, head, intent.services)
     else:
         result = release.create_service(base, head)
     return replace(result, warnings=release.warnings)
+
+
+def _update_clone(clone: OperatorClone, request: ReleaseRequest) -> tuple[Base, Checkout]:
+    base = prepare_clone(clone, pull_request=request.service.pull_request)
+    return base, open_mesh(clone.folder, base.commit).require_settings()
 
 
 class _Upload(Struct):
@@ -97,34 +111,40 @@ class _Upload(Struct):
 
 class _Release(Struct, frozen=True):
     request: ReleaseRequest
+    action: ReleaseAction
     listener: AddListener
     engine: BuildEngine
     clone: OperatorClone
     warnings: list[str] = field(default_factory=list)
 
-    def update_clone(self) -> tuple[Base, Checkout]:
-        base = prepare_clone(self.clone, pull_request=self.request.service.pull_request)
-        return base, open_mesh(self.clone.folder, base.commit).require_settings()
+    @property
+    def _options(self) -> ReleaseOptions:
+        return ReleaseOptions(self.request, self.listener)
 
     def update_services(self, base: Base, head: Checkout, services: Sequence[Assignment]) -> ReleaseResult:
         """Give existing services the new image. Whatever can fail early is checked before the build."""
         request, ids = self.request, [each.id for each in services]
-        self._check_options(services)
+        for id_ in (each.id for each in services if each.stopped):
+            self._warn(f"{id_} is stopped, and runs this release after `gitmesh resume {id_}`")
         lines = self._lines(head, pin_owners(head, services))
         edited = {line.assignment.at.file if line.assignment else line.file for line in lines}
-        require_separable(base, MeshChange("", {path: head.files[path] for path in edited}))
+        edited |= changed_paths(head, self._options.apply(head, services, lines, None))
+        require_separable(base, MeshChange("", {path: head.files.get(path) for path in edited}))
         upload = _Upload.to(lines[0].repository, self.engine, head)
         upload.require_lookups()
 
         image = self._build(head, [require_node(head.mesh, each.node) for each in services])
-        digest = upload.push(image, self.listener)
-
-        base, head = self.update_clone()  # main may have changed during the build
+        base, head = _update_clone(self.clone, request)  # main may have changed during the build
         services = [each for each in head.mesh.assignments.values() if each.id in ids]
         if len(services) != len(ids):
             raise CommandError(f"{request.service.name} was moved or removed during the build", "git log")
-        changes = self._pin(head, self._lines(head, pin_owners(head, services)), upload, image.tag, digest)
-        title = f"Release {request.service.name} {image.tag}"
+        owners = pin_owners(head, services)
+        after = self._options.apply(head, services, self._lines(head, owners), image.facts)
+        digest, lines = upload.push(image, self.listener), self._lines(after, owners)
+        pins = self._pin(after, lines, upload, image, digest)
+        changes = {path: after.files.get(path) for path in changed_paths(head, after)} | pins
+        tag = image.tag if pins else lines[0].tag
+        title = f"Release {request.service.name} {tag}"
         if not request.service.pull_request:
             log_in_to_git_host(self.clone.folder)
         proposal = publish(base, MeshChange(title, changes, pull_request=request.service.pull_request))
@@ -132,10 +152,10 @@ class _Release(Struct, frozen=True):
             self._keep_proposed(upload, image, proposal)
         elif changes:
             self.listener.pushed(title)
-        resolution = head.resolve()[0]
+        resolution = after.resolve()[0]
         return ReleaseResult(
             services=ids,
-            image=upload.pushed,
+            image=f"{upload.repository}:{tag}@{digest}",
             is_changed=bool(changes),
             addresses=[site.url for each in ids if (site := Site.of(resolution, each))],
             pull_request=proposal,
@@ -144,12 +164,11 @@ class _Release(Struct, frozen=True):
     def create_service(self, base: Base, head: Checkout) -> ReleaseResult:
         """Add the service, with a module that the operator wrote or one that follows from the image."""
         request, tree = self.request, open_for_images(self.clone.folder)
-        self._check_creation(tree)
         if proposed := find_proposed(request.service, base, head):
             self._warn("nothing was built, because the service is already proposed; release after the merge")
             return ReleaseResult(added=proposed, pull_request=proposed.pull_request)
         repository = self._first_repository(tree)
-        node = self._select_node(tree, repository)
+        node = self._check_service(head, tree, repository)
         image = self._build(tree, [node])
         self._check_image(tree, repository, image)
 
@@ -182,16 +201,19 @@ class _Release(Struct, frozen=True):
 
     def _first_repository(self, tree: Checkout) -> str | None:
         """Return a new service's repository, or None if it belongs in a registry that is not added yet."""
-        if tree.has_module_files(self.request.module):
+        if self.action is not ReleaseAction.CREATE:
             return self._lines(tree, [self.request.module])[0].repository
         return self.request.repository or default_repository(tree.mesh, self.request.module)
 
-    def _select_node(self, tree: Checkout, repository: str | None) -> Node:
+    def _check_service(self, head: Checkout, tree: Checkout, repository: str | None) -> Node:
+        """Check the options that need no image, and return the new service's node."""
         request, nodes = self.request, tree.mesh.nodes
-        if tree.has_module_files(request.module):  # it cannot be resolved while its image has no digest
+        if self.action is ReleaseAction.ASSIGN:  # it cannot be resolved while its image has no digest
             if request.service.node is None and len(nodes) != 1:
                 raise UsageError(f"pass --node with one of {first_and_more(sorted(nodes))}")
-            return require_node(tree.mesh, request.service.node or min(nodes))
+            node = require_node(tree.mesh, request.service.node or min(nodes))
+            self._options.check_assignment(head, tree, self._lines(tree, [request.module]), node.name)
+            return node
         wanted = self._image_request(self._provisional(repository))
         return select_image_node(replace(request.service, image=wanted), self.listener, request.prompter)
 
@@ -201,7 +223,9 @@ class _Release(Struct, frozen=True):
     def _check_image(self, tree: Checkout, repository: str | None, image: BuiltImage) -> None:
         """Refuse an image that needs further options before a registry is added for it."""
         request = self.request
-        if not tree.has_module_files(request.module):
+        if self.action is not ReleaseAction.CREATE:
+            self._options.module_files(tree, self._lines(tree, [request.module]), image.facts)
+        else:
             options = request.image_options
             if request.image_prompter and options.port is None:  # it will be asked for
                 options = replace(options, port=NONE, health=None)
@@ -213,13 +237,12 @@ class _Release(Struct, frozen=True):
         if not tree.mesh.registries.get(host, Registry()).has_login:
             note = f"nodes have no login for {host}; for a private image, see `gitmesh help update-images`"
             self.listener.show_notes([note])
-        if tree.has_module_files(request.module):
-            if request.image_options != ImageOptions():
-                self._warn(f"{request.module} has a module, so options such as --with have no effect")
+        if self.action is ReleaseAction.ASSIGN:
             upload.require_lookups()
-            digest = upload.push(image, self.listener)
-            lines = self._lines(tree, [request.module])
-            write_changes(tree, self._pin(tree, lines, upload, image.tag, digest))
+            revised = self._options.module_files(tree, self._lines(tree, [request.module]), image.facts)
+            after, digest = tree.with_files(revised), upload.push(image, self.listener)
+            pins = self._pin(after, self._lines(after, [request.module]), upload, image, digest)
+            write_changes(tree, {**revised, **pins})
         else:
             wanted = self._image_request(f"{upload.repository}:{image.tag}")
             push = partial(upload.push, image, self.listener)
@@ -229,50 +252,11 @@ class _Release(Struct, frozen=True):
     def _image_request(self, reference: str) -> ImageRequest:
         request, here = self.request, Path.cwd()
         command = ["gitmesh", "release", request.module, *request.build_words(here)]
+        if file := request.service.variable_file:
+            command.append(f"--from-file={file}")
         if not here.is_relative_to(self.clone.folder):
             command.append(f"--repo={self.clone.folder}")
         return ImageRequest(reference=reference, options=request.image_options, command=command)
-
-    def _check_options(self, services: Sequence[Assignment]) -> None:
-        """Accept the options of the first release again, unless they show that another service is meant."""
-        request = self.request
-        wishes = request.service.wishes
-        for each in services:
-            if wishes.environment not in (None, each.environment):
-                module, environment = each.source_module, wishes.environment
-                raise UsageError(
-                    f"{each.id} runs in `{each.environment}`, not in `{wishes.environment}`\n"
-                    "pass the name of the service in that environment, or create one:",
-                    f"gitmesh add {module} --instance {module}-{environment} --environment {environment}",
-                )
-            if request.service.instance_of not in (None, each.source_module):
-                raise UsageError(f"{each.id} runs the module {each.source_module}, not {request.module}")
-            if each.stopped:
-                self._warn(f"{each.id} is stopped, and runs this release after `gitmesh resume {each.id}`")
-        has_wishes = replace(wishes, environment=None) != AssignOptions()
-        if has_wishes or request.service.secrets or request.image_options != ImageOptions():
-            self._warn(
-                f"{request.service.name} already exists, so options such as --with, --set and --secret "
-                "have no effect; use `gitmesh set`, or edit its module"
-            )
-
-    def _check_creation(self, tree: Checkout) -> None:
-        request, name = self.request, self.request.service.name
-        committed = open_mesh(self.clone.folder, "HEAD", like=tree)
-        if others := sorted(each.id for each in committed.services_running(request.module)):
-            instance = f" --instance {name}" * (name != request.module)
-            wished = request.service.wishes.environment
-            environment = f" --environment {wished}" if wished else ""
-            raise UsageError(
-                f"{name} does not exist, and its module already runs as {others[0]}\n"
-                f"add it with the module's image, then run `gitmesh release {name}`",
-                f"gitmesh add {request.module}{instance}{environment}",
-            )
-        known = sorted({each.module for each in tree.mesh.assignments.values()} - {name})
-        problem = f"the mesh has no service `{name}` yet{did_you_mean(name, known)}"
-        if not (request.is_confirmed or request.prompter):
-            raise UsageError(f"{problem}\nto create it without a terminal, pass --yes")
-        self.listener.show_notes([problem])
 
     def _missing_registry(self, tree: Checkout, repository: str | None, node: Node) -> str | None:
         """Return the ID of the mesh's registry if it is needed and not deployed."""
@@ -292,6 +276,7 @@ class _Release(Struct, frozen=True):
             instance_of=None,
             wishes=AssignOptions(),
             secrets={},
+            variable_file=None,
         )
         added = add_service(request, self.listener, self.request.prompter)
         if added.result == "running":
@@ -314,13 +299,19 @@ class _Release(Struct, frozen=True):
         return self.engine.build(source, self.request.service.name, architecture)
 
     def _pin(
-        self, checkout: Checkout, lines: Sequence[ImageLine], upload: _Upload, tag: str, digest: str
+        self, checkout: Checkout, lines: Sequence[ImageLine], upload: _Upload, image: BuiltImage, digest: str
     ) -> dict[str, bytes]:
-        """Return the files that pin the pushed digest, once the registry confirms it."""
+        """Return the files that pin the pushed digest, once the registry confirms it.
+
+        A line that has the digest keeps its tag, because another tag would restart the service.
+        """
+        decided = declared_volumes(image.facts.config)  # `ReleaseOptions` has compared them with the module
+        lines = [replace(each, mounted=(*each.mounted, *decided)) for each in lines if each.digest != digest]
         with_login = replace(
             checkout, mesh=replace(checkout.mesh, registries=upload.checkout.mesh.registries)
         )
-        found = look_up_images(with_login, lines, partial(set_image, tag=tag, digest=digest), lambda _: None)
+        lookup = partial(set_image, tag=image.tag, digest=digest)
+        found = look_up_images(with_login, lines, lookup, lambda _: None)
         if found.errors:
             _, error = found.errors[0]
             raise CommandError(

@@ -22,7 +22,12 @@ from gitmesh.cli import completers
 from gitmesh.cli.add_output import TerminalAddListener, print_added, print_lines
 from gitmesh.cli.alert_prompts import TerminalAlertPrompter
 from gitmesh.cli.assign_options import TerminalPrompter, assign_options
-from gitmesh.cli.image_options import TerminalImagePrompter, image_options, pop_image_options
+from gitmesh.cli.image_options import (
+    TerminalImagePrompter,
+    image_options,
+    pop_image_options,
+    variable_file_option,
+)
 from gitmesh.cli.options import format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
@@ -45,6 +50,7 @@ from gitmesh.cli.secret_option import read_secret_options, secret_option
 @image_options
 @assign_options
 @secret_option
+@variable_file_option
 @click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
 @wait_option("the service to respond")
 @click.option("--on", metavar="HOST", help="SSH address of the vault node, for reading the initial password.")
@@ -61,6 +67,7 @@ def add(
     instance: str | None,
     module: str | None,
     secrets: tuple[str, ...],
+    variable_file: Path | None,
     yes: bool,
     wait: int,
     on: str | None,
@@ -82,8 +89,8 @@ def add(
 
     An argument with `/` or `:` is an IMAGE: `gitmesh add ghcr.io/example/shop:1.4 --with postgres` writes
     modules/shop/module.yaml with the image's port, user, volumes and health check. The application receives
-    PORT and the variables of each --with, such as DATABASE_URL. Pass others with `--set env.NAME=VALUE` or
-    `--secret env.NAME=FILE`. For later changes, edit that file.
+    PORT and the variables of each --with, such as DATABASE_URL. Pass others with `--set env.NAME=VALUE`,
+    `--secret env.NAME=FILE` or `--from-file .env`. For later changes, edit that file.
 
     To run a module again, on any node, name the new service: `gitmesh add wordpress --instance blog`. Other
     commands then take that name. With `--environment staging`, staging gets its own database and bucket
@@ -108,7 +115,16 @@ def add(
         wanted, image = pop_image_options(options), None
         is_for_image = module is not None or wanted != ImageOptions()
         if name is None:
-            if node or instance or secrets or yes or pr or is_for_image or any(options.values()):
+            if (
+                node
+                or instance
+                or secrets
+                or variable_file
+                or yes
+                or pr
+                or is_for_image
+                or any(options.values())
+            ):
                 raise UsageError("the module's NAME is missing", "gitmesh add  # lists the modules")
             _print_listing(list_entries(), form)
             return
@@ -135,6 +151,7 @@ def add(
             read_password=not no_password,
             pull_request=pr,
             secrets=read_secret_options(secrets),
+            variable_file=variable_file,
             image=image,
         )
         interactive = is_interactive() and form == "text"

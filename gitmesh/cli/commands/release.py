@@ -9,9 +9,16 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from gitmesh.app.add.image_request import ImageOptions
+from gitmesh.app.errors import UsageError
 from gitmesh.cli import completers
 from gitmesh.cli.assign_options import TerminalPrompter, assign_options
-from gitmesh.cli.image_options import TerminalImagePrompter, image_options, pop_image_options
+from gitmesh.cli.image_options import (
+    TerminalImagePrompter,
+    image_options,
+    pop_image_options,
+    variable_file_option,
+)
 from gitmesh.cli.options import format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
@@ -65,8 +72,9 @@ if TYPE_CHECKING:
 @image_options
 @assign_options
 @secret_option
+@variable_file_option
 @click.option(
-    "--yes", "-y", is_flag=True, help="Add a new service, and a registry if needed, without asking."
+    "--yes", "-y", is_flag=True, help="Add a service or a registry, and apply options, without asking."
 )
 @wait_option("the release to become healthy")
 @implied_sync_option
@@ -81,7 +89,11 @@ def release(workflow: str | None, form: str, **options: Any) -> None:
     until the service is healthy. A failed build or push deploys nothing.
 
     The first release creates the service as `gitmesh add IMAGE` does, and offers the mesh's registry if no
-    other is configured. Options such as --with, --set and --secret apply only then.
+    other is configured. NAME-staging adds an instance of the module NAME in the environment `staging`.
+
+    A later release may repeat or omit options such as --with and --set. It applies new ones after you
+    confirm. If you have edited the module, or other services run it, it prints the lines to add instead.
+    An image with a new VOLUME needs `--volume PATH` or `--volume none` once.
 
     The password for the mesh's registry is read over SSH and is not stored. In CI, set
     GITMESH_REGISTRY_PASSWORD, and GITMESH_REGISTRY_USER for another registry. Without them, another registry
@@ -105,6 +117,11 @@ def release(workflow: str | None, form: str, **options: Any) -> None:
                 yes=request.is_confirmed, interactive=interactive, err=form == "json"
             )
             sys.exit(finish_release(request, release_source(request, listener), form, listener.shown))
+        if request.has_service_options or request.image_options != ImageOptions():
+            raise UsageError(
+                "--workflow changes no service, and its releases need no options such as --with and --set\n"
+                "omit them"
+            )
         written = write_workflow(request, workflow)
     if form == "json":
         click.echo(
@@ -124,6 +141,9 @@ def _build_request(options: dict[str, Any], *, interactive: bool) -> ReleaseRequ
     module, node = parse_service(options["name"], options["node"])
     name = parse_service(options["instance"], None)[0] if options["instance"] else module
     source = open_source(options["directory"], options["file"], options["target"], options["arguments"])
+    variable_file = options["variable_file"]
+    if variable_file and not variable_file.is_file():
+        raise UsageError("--from-file is read before and after the build, so it needs a regular file")
     wishes = {key: options[key] for key in AssignOptions.__struct_fields__ if key in options}
     service = AddRequest(
         folder=locate_mesh(options["repo"], source.folder, name),
@@ -136,12 +156,13 @@ def _build_request(options: dict[str, Any], *, interactive: bool) -> ReleaseRequ
         read_password=False,
         pull_request=options["pr"],
         secrets=read_secret_options(options["secrets"]),
+        variable_file=variable_file,
     )
     return ReleaseRequest(
         service=service,
         source=source,
         image_options=pop_image_options(options),
-        secret_files=secret_files(options["secrets"]),
+        secret_files=[*secret_files(options["secrets"]), *filter(None, [variable_file])],
         repository=parse_repository(options["image"]) if options["image"] else None,
         containers=options["containers"],
         engine=options["engine"],

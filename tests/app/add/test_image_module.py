@@ -1,11 +1,12 @@
 """The module that `gitmesh add IMAGE` derives from an image's metadata and the options."""
 
 import pytest
+from msgspec.structs import replace
 
-from gitmesh.app.add.image_module import module_document
+from gitmesh.app.add.image_module import command_notes, module_document, written_settings
 from gitmesh.app.add.image_reference import default_service_name, parse_image, split_node
 from gitmesh.app.add.image_request import BackingService, ImageOptions
-from gitmesh.app.add.image_settings import check_options, decide_settings
+from gitmesh.app.add.image_settings import check_options, decide_settings, revise_settings
 from gitmesh.app.errors import UsageError
 from gitmesh.composefile.emit.module_yaml import format_document
 from gitmesh.core.model.format_keys import KeyGate
@@ -111,7 +112,7 @@ def test_health_check_keeps_its_command_and_patience():
 )
 def test_text_of_an_image_stays_literal(text):
     config = {"Healthcheck": {"Test": ["CMD", "probe", text]}, "Entrypoint": [f"/{text}/app"]}
-    blob = format_document(document(config=config, worker="app work"))
+    blob = format_document(document(config=config, workers=["app work"]))
     module, refused = read_module("modules/shop/module.yaml", read("module.yaml", blob)[0], {})
     assert not refused
     assert list(module.containers["web"].health["command"]) == ["probe", text]
@@ -152,12 +153,43 @@ def test_only_a_site_without_data_starts_first():
         (["/nodejs/bin/node"], ["a.js"], "node b.js", {"entrypoint": ["/nodejs/bin/node", "b.js"]}),
         (["gunicorn", "app"], None, "celery", {"entrypoint": ["celery"]}),
         (["gunicorn"], ["--bind=:80", "app"], "celery", {"entrypoint": ["celery"]}),
+        (["gunicorn"], ["app:app"], "celery worker", {"entrypoint": ["celery", "worker"]}),
+        (["/app"], ["serve"], "a && b", {"entrypoint": ["sh", "-c", "a && b"]}),
+        (["python"], ["app.py"], "alembic upgrade", {"entrypoint": ["alembic", "upgrade"]}),
+        (["python"], ["app.py"], "work.py", {"command": ["work.py"]}),
+        (["tini", "--"], ["./app"], "bin/work", {"command": ["bin/work"]}),
         (["java", "-jar", "a.jar"], None, "--work", {"command": ["--work"]}),
     ],
 )
 def test_command_does_not_start_the_application_again(entrypoint, arguments, command, expected):
-    module = document(config={"Entrypoint": entrypoint, "Cmd": arguments}, worker=command)
+    module = document(config={"Entrypoint": entrypoint, "Cmd": arguments}, workers=[command])
     assert module["containers"]["worker"] == {"like": "web", **expected}
+
+
+def test_each_worker_gets_a_container_and_shows_its_whole_command():
+    seen = RemoteImage(digest=DIGEST, ports=(80,), config={"Entrypoint": ["/app"], "Cmd": ["serve"]})
+    settings = decide_settings(IMAGE, seen, ImageOptions(workers=["work", "/bin/beat"]), None)
+    assert [each.partition(": ")[2] for each in command_notes(settings)] == ["/app work", "/bin/beat"]
+    assert [*document(workers=["work", "beat"])["containers"]] == ["web", "worker", "worker-2"]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"backing": [each for each in BackingService if each != "mariadb"], "user": "node", "health": "/up"},
+        {"workers": ["node b.js", "a ${X}"], "release_command": "migrate", "volumes": ["/a/", "/b", "none"]},
+        {"port": "none", "health": "none"},
+        {"port": "80"},
+    ],
+)
+def test_module_reads_back_as_its_options(options):
+    check = {"Test": ["CMD", "probe", "${X}"], "StartPeriod": 300 * 10**9}
+    config = {"Entrypoint": ["/bin/node"], "Cmd": ["a.js"], "Volumes": {"/srv": {}}, "Healthcheck": check}
+    module = document(config=config, **options)
+    settings = written_settings(module, next(iter(module["containers"])))
+    assert module_document("shop", IMAGE, settings, KeyGate(V0_5, V0_5)) == module
+    for seen in (RemoteImage(digest=""), RemoteImage(digest=DIGEST, config=config)):
+        assert replace(revise_settings(settings, ImageOptions(**options), seen), entrypoint=()) == settings
 
 
 @pytest.mark.parametrize(
@@ -169,7 +201,7 @@ def test_command_does_not_start_the_application_again(entrypoint, arguments, com
         {"user": "a b"},
         {"volumes": ["data"]},
         {"volumes": ["/srv:/data"]},
-        {"worker": "'"},
+        {"workers": ["'"]},
         {"release_command": " "},
         {"backing": [BackingService.POSTGRES, BackingService.MARIADB]},
     ],
@@ -182,7 +214,7 @@ def test_invalid_options_are_refused(options):
 @pytest.mark.parametrize("release", [V0_3, V0_4, V0_5])
 def test_module_fits_the_release_of_the_mesh(release):
     backing = [each for each in BackingService if each != "mariadb"]
-    assert not refusals(document(release=release, backing=backing, worker="work", user="node"), release)
+    assert not refusals(document(release=release, backing=backing, workers=["work"], user="node"), release)
 
 
 def test_job_with_its_own_entrypoint_needs_the_newest_release():
@@ -200,5 +232,5 @@ def test_job_with_its_own_entrypoint_needs_the_newest_release():
     ],
 )
 def test_release_command_can_migrate_a_database_in_a_volume(volumes, backing, event):
-    module = document(volumes=volumes, backing=backing, release_command="migrate", worker="work")
+    module = document(volumes=volumes, backing=backing, release_command="migrate", workers=["work"])
     assert module["jobs"]["release"]["at"] == event and not refusals(module, V0_5)

@@ -155,6 +155,7 @@ def test_first_and_later_releases(mesh, station, engine):
     assert (again["image"], again["changed"], state(mesh)) == (first["image"], False, before)
 
     Path(".env").touch()
+    Path("index.html").write_text("edited")
     edited = release("shop", *options)
     assert "-dirty-" in edited["image"] and len(edited["warnings"]) == 2
     assert edited["image"] == image_on_main(mesh) and mesh.awaited == ["shop@athens"]
@@ -203,10 +204,10 @@ def test_first_release_with_a_secret_continues_after_a_failed_push(mesh, tmp_pat
     assert not release(*words)["warnings"]
     history = git(mesh.bare, "log", "--patch", "main")
     assert "API_KEY" in history and "for-the-shop-only" not in history
-    assert len(release(*words)["warnings"]) == 1
+    assert not release(*words)["warnings"]
 
     commit(write_mesh(Path.cwd(), {"key": "in-the-context"}))
-    assert len(release(*words[:-1], "--secret=env.API_KEY=key")["warnings"]) == 2
+    assert len(release(*words[:-1], "--secret=env.API_KEY=key")["warnings"]) == 1
 
 
 def test_podman_finds_a_short_name_at_docker_hub(shop, station, tmp_path, monkeypatch):
@@ -257,9 +258,7 @@ def test_image_is_built_for_the_node(shop, station, tmp_path):
 def test_staging_and_production_are_released_separately(shop):
     first = image_on_main(shop)
     release("shop", *WEB, "--environment=staging", code=2)
-    release("shop", *WEB, "--instance=shop-staging", "--yes", f"--repo={shop.mesh}", code=2)
-    instance = ("--instance=shop-staging", "--environment=staging")
-    assert gitmesh("add", "shop@athens", *instance, "--yes", f"--repo={shop.mesh}").exit_code == 0
+    assert release("shop-staging@athens", *WEB, "--yes", f"--repo={shop.mesh}")["image"] == first
     edit_application("two")
     production = release("shop", *WEB)["image"]
     assert (image_on_main(shop), image_on_main(shop, "shop-staging@athens")) == (production, first)

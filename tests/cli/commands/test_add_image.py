@@ -88,7 +88,7 @@ def test_variables_and_tags_reach_the_application_but_not_its_redis(mesh, regist
     assert web["update"] == "start-first"
 
     add(mesh, SHOP, *EVERYTHING, "--yes")
-    add(mesh, SHOP, *EVERYTHING, "--with", "bucket", "--yes", code=2)
+    add(mesh, SHOP, *EVERYTHING, "--with", "mariadb", "--yes", code=2)
     add(mesh, SHOP.replace("1.4", "1.5"), "--name", "shop", "--yes", code=2)
     assert_unchanged(mesh, "Add shop@athens")
 
@@ -124,6 +124,16 @@ def test_first_command_supplies_plain_and_secret_variables(mesh, registry, tmp_p
     add(mesh, *words, *secrets[:2])
     assert last_pushed_commit(mesh) == ["Configure", "shop@athens", "handed/shop-athens-secret-key.yaml"]
     key.unlink()
+
+
+def test_same_image_takes_a_forgotten_database_and_a_file_of_variables(mesh, registry, tmp_path):
+    registry.push("example/storefront:1.4", **WEB)
+    (file := tmp_path / "variables").write_text("MODE=fast\nSECRET_KEY=GMCANARY-1\n")
+    done = add(mesh, SHOP, "--name", "shop", "--from-file", str(file), *ON_ATHENS)
+    assert "GMCANARY" not in done.output + git(mesh.bare, "show", "main")
+    add(mesh, SHOP, "--name", "shop", "--with", "postgres", "--yes")
+    web = runs(mesh, "shop@athens")["web"]
+    assert ({*web.env}, {*web.env_file}) == ({"PORT", "MODE"}, {"SECRET_KEY", "DATABASE_URL"})
 
 
 def test_bare_tag_skips_only_declared_sidecars(mesh):
@@ -185,7 +195,7 @@ def test_answers_are_kept_when_a_pull_request_is_resumed(mesh, registry, monkeyp
     with monkeypatch.context() as patch:
         patch.setattr("gitmesh.cli.commands.add.is_interactive", lambda: True)
         arguments = ["add", *words, "--pr", "--repo", str(mesh.mesh)]
-        done = CliRunner().invoke(cli, arguments, input="9090\n/ready\ny\n")
+        done = CliRunner().invoke(cli, arguments, input="9091\n/ready\ny\n")
     assert done.exit_code == 0, done.output
     branch = add_json(mesh, *words)["pull_request"]["branch"]
     git(mesh.bare, "update-ref", "refs/heads/main", branch)
@@ -193,7 +203,7 @@ def test_answers_are_kept_when_a_pull_request_is_resumed(mesh, registry, monkeyp
     assert written(mesh)["containers"]["web"] == {
         "image": f"docker.io/example/shop:1@{digest}",
         "user": "7:7",
-        "http": "9090/ready",
+        "http": "9091/ready",
         "env": {"PORT": "${http:listens}"},
         "mounts": {"/srv": "data"},
     }
@@ -223,7 +233,7 @@ def test_warns_if_only_the_operator_can_read_the_image(mesh, tmp_path):
 def test_caller_pushes_after_the_confirmation_and_before_the_commit(mesh):
     provisional, pushed = (f"sha256:{each * 64}" for each in "ab")
     push, listener = Mock(side_effect=[CommandError("denied"), pushed]), Mock()
-    image = ImageRequest(reference=SHOP, options=ImageOptions(worker="work"), push=push)
+    image = ImageRequest(reference=SHOP, options=ImageOptions(workers=["work"]), push=push)
     request = AddRequest(
         folder=mesh.mesh, name="shop", node=None, wishes=AssignOptions(), wait_minutes=0, vault_host=None,
         read_password=False, image=image,

@@ -1,0 +1,118 @@
+"""Compare an existing module with an image and its options, and apply the difference or refuse it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.app.add.image_module import (
+    command_notes,
+    key_gate,
+    module_document,
+    module_files,
+    with_kept_parts,
+    written_settings,
+)
+from gitmesh.app.add.image_request import ImageOptions
+from gitmesh.app.add.image_settings import ImageSettings, revise_settings, undecided_volumes
+from gitmesh.app.errors import UsageError
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.catalogue.bundled import module_path
+from gitmesh.composefile.emit.module_yaml import format_document
+from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.wording import first_and_more
+from gitmesh.images.registry import RemoteImage
+from gitmesh.repo.load.override import OVERRIDE, merge_patch
+from gitmesh.repo.yaml.document import read
+
+_COMMENT = re.compile(rb"(?:^|\s)#")
+
+
+class ModuleRevision(Struct, frozen=True):
+    """The `files` that give a module its options, and `notes` for the confirmation. Both may be empty."""
+
+    files: Mapping[str, bytes] = {}
+    notes: Sequence[str] = ()
+
+
+class ExistingModule(Struct, frozen=True, kw_only=True):
+    """The valid module `name`, whose `container` runs the image."""
+
+    checkout: Checkout
+    name: str
+    container: str
+    bystanders: Sequence[str] = ()
+    """The services that run the module, but that the command must not change."""
+
+    def revise(self, options: ImageOptions, seen: RemoteImage | None) -> ModuleRevision:
+        """Return the change that the options need. `seen` is None before the build. Raises UsageError."""
+        path, written = self._definition()
+        current = written_settings(written, self.container)
+        wanted = revise_settings(current, options, seen or RemoteImage(digest=""))
+        if seen and (undecided := undecided_volumes(wanted, seen)):
+            raise UsageError(
+                f"the image has a volume at {undecided[0]}, which {path} does not mount, "
+                "so its data would be lost at each start; nothing was deployed\n"
+                f"pass --volume {undecided[0]} to keep the data, or --volume none to discard it; "
+                "the module records either choice"
+            )
+        if replace(wanted, entrypoint=()) == current:
+            return ModuleRevision()
+
+        image, gate = written["containers"][self.container]["image"], key_gate(self.checkout)
+        before, after = (module_document(self.name, image, each, gate) for each in (current, wanted))
+        if obstacle := self._why_not_editable(path, with_kept_parts(before, written) == written):
+            raise UsageError(
+                f"{path} differs from these options, and {obstacle}; nothing was deployed\n"
+                + "\n".join(self._instructions(before, after))
+            )
+        files = module_files(self.checkout, with_kept_parts(after, written))
+        return ModuleRevision(files, [f"the options change {path}", *_changed_commands(current, wanted)])
+
+    def _definition(self) -> tuple[str, Json]:
+        """Return the file to edit, and the module with any override of a vendored definition."""
+        files, main = self.checkout.files, module_path(self.name)
+        path = main if main in files else next(each for each in files if each.endswith(f"/{main}"))
+        document, override = read(path, files[path])[0], f"modules/{self.name}/{OVERRIDE}"
+        if override in files:
+            return override, merge_patch(document, read(override, files[override])[0] or {})
+        return path, document
+
+    def _why_not_editable(self, path: str, is_as_generated: bool) -> str:
+        if self.bystanders:
+            return f"a change would also affect {first_and_more(sorted(self.bystanders))}"
+        is_own = path == module_path(self.name) and not _COMMENT.search(self.checkout.files[path])
+        return "" if is_own and is_as_generated else "it has been edited"
+
+    def _instructions(self, before: Json, after: Json) -> Iterator[str]:
+        yield "omit the options that differ, or make this change in the file and commit it:"
+        if added := _added(before, after):
+            yield from (f"  {line}" for line in format_document(added).decode().splitlines())
+        yield from (f"  # remove {key}" for key in _removed(before, after))
+        if (main := next(iter(after["containers"]))) != self.container:
+            yield f"  # in this module, `{main}` is named `{self.container}`"
+
+
+def _changed_commands(current: ImageSettings, wanted: ImageSettings) -> list[str]:
+    known = set(command_notes(replace(current, entrypoint=wanted.entrypoint)))
+    return [each for each in command_notes(wanted) if each not in known]
+
+
+def _added(before: Json, after: Json) -> Json:
+    """Return the entries of the map `after` that `before` lacks or has with another value."""
+    if not (isinstance(before, dict) and isinstance(after, dict)):
+        return after
+    changed = {
+        key: _added(before.get(key), value) for key, value in after.items() if before.get(key) != value
+    }
+    return {key: value for key, value in changed.items() if value != {}}
+
+
+def _removed(before: Json, after: Json) -> Iterator[str]:
+    """Yield the dotted keys that only the map `before` has."""
+    if isinstance(before, dict) and isinstance(after, dict):
+        yield from (key for key in before if key not in after)
+        yield from (f"{key}.{each}" for key in after for each in _removed(before.get(key), after[key]))

@@ -1,0 +1,99 @@
+"""Draft what the options of a release change in an existing module and its services. Writes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.app.add.draft import changed_paths
+from gitmesh.app.add.image_request import ImageOptions
+from gitmesh.app.add.image_revision import ExistingModule
+from gitmesh.app.add.run import AddListener, addition_of, with_module_files
+from gitmesh.app.add.variables import prepare_with_variables, rehearse
+from gitmesh.app.edits.assign import assignable_module
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.images.bundled import PinnedFiles
+from gitmesh.app.images.updates import ImageLookups, updated_definitions
+from gitmesh.app.release.request import ReleaseRequest
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.mesh import Assignment
+from gitmesh.core.plan.mesh_plan import plan_mesh
+from gitmesh.images.registry import RemoteImage
+from gitmesh.images.update import ImageLine, ImageUpdate
+
+_PROVISIONAL_DIGEST = f"sha256:{'1' * 64}"
+
+
+class ReleaseOptions(Struct, frozen=True):
+    """The options of `request`. Its methods raise CommandError, and get `seen=None` before the build."""
+
+    request: ReleaseRequest
+    listener: AddListener
+
+    def module_files(
+        self, checkout: Checkout, lines: Sequence[ImageLine], seen: RemoteImage | None
+    ) -> Mapping[str, bytes]:
+        """Return the changes to the module whose image `lines` are released."""
+        request = self.request
+        container = next((line.keys[1] for line in lines if line.keys[0] == "containers"), None)
+        if container is None:
+            if request.image_options != ImageOptions():
+                raise UsageError("options such as --with apply to a container, but only jobs are released")
+            return {}
+        name, node = request.service.name, request.service.node
+        running = checkout.services_running(request.module)
+        others = [each.id for each in running if each.module != name or node not in (None, each.node)]
+        module = ExistingModule(
+            checkout=checkout, name=request.module, container=container, bystanders=others
+        )
+        revision = module.revise(request.image_options, seen)
+        if seen:
+            self.listener.show_notes(revision.notes)
+        return revision.files
+
+    def check_assignment(self, head: Checkout, tree: Checkout, lines: Sequence[ImageLine], node: str) -> None:
+        """Check the first service of an existing module, whose image may have no digest yet."""
+        unpinned = [ImageUpdate(line, line.tag, _PROVISIONAL_DIGEST) for line in lines if not line.digest]
+        tree = tree.with_files(updated_definitions(tree, ImageLookups(unpinned)))
+        assignable_module(tree, self.request.module)
+        tree = tree.with_files(self.module_files(tree, lines, None))
+        service = self.request.service
+        addition = addition_of(service, head, tree, self.listener, self.request.prompter)
+        rehearse(addition, node, service.variable_file)
+
+    def apply(
+        self,
+        head: Checkout,
+        services: Sequence[Assignment],
+        lines: Sequence[ImageLine],
+        seen: RemoteImage | None,
+    ) -> Checkout:
+        """Return main with the options applied to its `services`. After the build, the operator confirms."""
+        request, files = self.request, self.module_files(head, lines, seen)
+        if not (files or request.has_service_options):
+            return head
+        after, service = head, request.service
+        for each in services:
+            addition = addition_of(service, after, after, self.listener, request.prompter)
+            addition = with_module_files(addition, PinnedFiles(dict(files)))
+            if seen:
+                after = prepare_with_variables(addition, each.node, service.variable_file)[1]
+            else:
+                after = rehearse(addition, each.node, service.variable_file) or after
+        if paths := changed_paths(head, after):
+            self._confirm(head, after, paths, is_built=seen is not None)
+        return after
+
+    def _confirm(self, head: Checkout, after: Checkout, paths: set[str], *, is_built: bool) -> None:
+        if not (self.request.is_confirmed or self.request.prompter):
+            raise UsageError(
+                f"the options change {', '.join(sorted(paths))}; nothing was deployed\n"
+                "to apply them without a terminal, pass --yes"
+            )
+        if is_built:
+            old, refused = head.resolve()
+            plan = None if refused else plan_mesh(old, replace(after, record=old.record).resolve()[0])
+            if not self.listener.confirm_commit(plan, paths, set()):
+                raise CommandError("nothing was pushed or deployed")

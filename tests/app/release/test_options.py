@@ -1,0 +1,183 @@
+"""What a release does with its name and options. The registry is real, but no engine builds the images."""
+
+import json
+import socket
+from hashlib import sha256
+from unittest.mock import Mock
+
+import pytest
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.release.engine import BuildEngine, BuiltImage
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.cli.output.sync import SyncOutput
+from gitmesh.images.registry import describe_image
+from gitmesh.repo.yaml.document import read
+from tests.cli.commands.test_add_image import MODULE, WEB, registry, runs, written  # noqa: F401 - a fixture
+from tests.cli.mesh_setup import gitmesh
+from tests.cli.small_mesh import commit, write_mesh
+from tests.world import git
+
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
+
+class Project:
+    """An application, and the engine that turns its `config` into an image without layers."""
+
+    name = "podman"
+
+    def __init__(self, world, images, folder):
+        self.world, self.images, self.folder, self.config = world, images, folder, dict(WEB)
+        self.steps = []
+
+    def build(self, source, _, architecture):
+        self.steps.append("build")
+        id_ = sha256(json.dumps(self.config).encode()).hexdigest()
+        facts = describe_image(f"sha256:{id_}", {"config": self.config}, [architecture])
+        return BuiltImage(id_, source.tag(id_), facts)
+
+    def push(self, _, reference, __):
+        self.steps.append("push")
+        name, tag = reference.partition("/")[2].split(":")
+        return self.images._build(name, tag, "amd64", self.config, None)["digest"]
+
+    def edit(self, **config):
+        self.config |= config
+
+    def release(self, name, *words, code=0):
+        self.steps, before = [], self.main()
+        where = ("--node=athens", "--arch=amd64", f"--image={self.images.address}/shop")
+        done = gitmesh(
+            "release", name, self.folder, *words, *where, "--format=json", "--repo", self.world.mesh
+        )
+        assert done.exit_code == code, (done.output, done.exception)
+        assert not git(self.world.mesh, "status", "--short") and (code == 0 or self.main() == before)
+        return json.loads(done.stdout)
+
+    def refuse(self, name, *words, code=2, steps=()):
+        error = self.release(name, *words, code=code)["error"]
+        assert self.steps == list(steps)
+        return error
+
+    def main(self):
+        return git(self.world.bare, "rev-parse", "main")
+
+
+@pytest.fixture
+def shop(world, registry, tmp_path, monkeypatch):  # noqa: F811 - a fixture
+    folder = write_mesh(tmp_path / "shop", {"Dockerfile": "FROM scratch\n"})
+    git(folder, "init", "-q")
+    commit(folder)
+    project, healthy = Project(world, registry, folder), SyncOutput("", {"result": "healthy"}, 0)
+    monkeypatch.setenv("HOME", str(registry.home))
+    monkeypatch.setattr("gitmesh.app.release.run.find_engine", lambda _: project)
+    monkeypatch.setattr("gitmesh.app.add.run.await_service", Mock())
+    monkeypatch.setattr("gitmesh.app.add.run.Site.of", Mock(return_value=None))
+    monkeypatch.setattr("gitmesh.cli.output.sync.sync_with_progress", Mock(return_value=healthy))
+    world.edit("mesh.yaml", ["registries"], {"docker.io": {"mirror": registry.address}})
+    world.commit_push("Prepare")
+    return project
+
+
+def test_later_release_applies_new_options_and_accepts_the_first_ones(shop):
+    first = ("--worker=work", "--set=env.MODE=fast", "--health=/up")
+    shop.release("shop", *first, "--yes")
+    shop.refuse("shop", "--with=postgres")
+    shop.refuse("shop", "--worker=beat", "--yes")
+    shop.release("shop", "--with=postgres", "--release-command=migrate", "--set=env.TZ=UTC", "--yes")
+    after = runs(shop.world, "shop@athens")
+    assert after.keys() == {"web", "worker", "release"}
+    assert ({*after["web"].env}, {*after["web"].env_file}) == ({"PORT", "MODE", "TZ"}, {"DATABASE_URL"})
+    assert not shop.release("shop", *first)["changed"]
+
+
+def test_edited_module_is_refused_with_the_lines_to_add(shop):
+    shop.release("shop", "--worker=work", "--yes")
+    shop.world.edit(MODULE, ["containers", "web", "limits"], {"memory": "1G"})
+    shop.world.commit_push()
+    lines = shop.refuse("shop", "--release-command=migrate", "--yes")["message"].splitlines()
+    patch = read(MODULE, "\n".join(each[2:] for each in lines if each.startswith("  ")).encode())[0]
+    shop.world.edit(MODULE, ["jobs"], patch["jobs"])
+    shop.world.commit_push()
+    shop.edit(Cmd=["two"])
+    assert shop.release("shop", "--worker=work", "--release-command=migrate")["changed"]
+
+
+def test_removed_service_returns_with_a_forgotten_database(shop):
+    shop.release("shop", "--yes")
+    (shop.world.mesh / "assignments/athens/shop.yaml").unlink()
+    shop.world.commit_push()
+    shop.release("shop", "--with=postgres", "--yes")
+    assert "DATABASE_URL" in runs(shop.world, "shop@athens")["web"].env_file
+
+
+def test_new_volume_needs_one_decision(shop):
+    shop.edit(Volumes={"/srv": {}})
+    shop.release("shop", "--yes")
+    shop.edit(Volumes={"/srv": {}, "/data": {}, "/scratch": {}, "/tmp": {}})
+    shop.refuse("shop", "--yes", steps=["build"])
+    shop.refuse("shop", "--volume=/data", "--yes", steps=["build"])
+    assert not shop.release("shop", "--volume=/data", "--volume=none", "--yes")["warnings"]
+    assert written(shop.world)["containers"]["web"]["mounts"] == {"/srv": "data", "/data": "data-2"}
+    shop.edit(Cmd=["two"])
+    assert shop.release("shop")["changed"]
+
+
+def test_name_with_an_environment_adds_an_instance(shop):
+    shop.release("shop", "--worker=work", "--yes")
+    production = runs(shop.world, "shop@athens")
+    shop.edit(Cmd=["two"])
+    shop.refuse("shop", "--environment=staging", "--yes")
+    shop.refuse("shop-staging")
+    shop.refuse("shop-staging", "--with=redis", "--yes")
+    image = shop.release("shop-staging", "--worker=work", "--yes")["image"]
+    mesh = open_mesh(shop.world.mesh).mesh
+    added = mesh.assignments["shop-staging@athens"]
+    assert (added.instance_of, added.environment) == ("shop", "staging")
+    assert runs(shop.world, added.id)["worker"].image == image != production["worker"].image
+    assert runs(shop.world, "shop@athens") == production
+    assert not shop.release("shop-staging", "--worker=work", "--yes")["changed"]
+    shop.refuse("shop-staging", "--with=redis", "--yes")
+
+
+def test_variables_are_checked_before_the_build_and_loaded_from_a_file(shop, tmp_path):
+    (file := tmp_path / "variables").write_text("MODE=fast\nSECRET_KEY=GMCANARY-1\nPORT=1\n")
+    shop.refuse("shop", "--set=DEBUG=1", "--yes")
+    shop.refuse("shop", "--container=web", "--yes")
+    shop.refuse("shop", "--set=env.DB_PASSWORD=GMCANARY-2", "--yes", code=3)
+    shop.refuse("shop", f"--from-file={file}", "--set=env.MODE=slow", "--yes")
+    shop.release("shop", f"--from-file={file}", "--yes")
+    web = runs(shop.world, "shop@athens")["web"]
+    assert ({*web.env}, {*web.env_file}) == ({"PORT", "MODE"}, {"SECRET_KEY"})
+    file.write_text("TZ=UTC\n")
+    shop.release("shop", f"--from-file={file}", "--yes")
+    assert "TZ" in runs(shop.world, "shop@athens")["web"].env
+    assert "GMCANARY" not in git(shop.world.bare, "log", "--patch", "main")
+
+
+def test_equal_digest_commits_nothing_and_ports_are_compared_with_the_module(shop):
+    first, main = shop.release("shop", "--yes"), shop.main()
+    commit(write_mesh(shop.folder, {"README": "unrelated"}))
+    again = shop.release("shop")
+    assert (again["changed"], again["image"], shop.main()) == (False, first["image"], main)
+    shop.edit(ExposedPorts={"9000/tcp": {}})
+    assert len(shop.release("shop")["warnings"]) == 1
+    shop.edit(**WEB)
+    assert not shop.release("shop")["warnings"]
+
+
+def test_login_is_suggested_only_if_the_registry_accepts_connections(monkeypatch):
+    monkeypatch.setattr(BuildEngine, "_push_with_podman", Mock(return_value=None))
+    for name in ("HTTPS_PROXY", "https_proxy"):
+        monkeypatch.delenv(name, raising=False)
+
+    def suggestion(server):
+        with pytest.raises(CommandError) as failed:
+            BuildEngine("podman").push(Mock(), f"127.0.0.1:{server.getsockname()[1]}/shop:1", None)
+        return failed.value.command
+
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        assert suggestion(server) is None
+        server.listen()
+        assert suggestion(server)
