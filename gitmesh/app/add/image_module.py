@@ -131,7 +131,7 @@ def written_settings(document: Mapping[str, Json], container: str) -> ImageSetti
     health = application["health"] if isinstance(application.get("health"), dict) else {}
     within = re.fullmatch(r"([0-9]+)s", str(health.get("within", "")))
     mounts = application.get("mounts") or {}
-    release = jobs.get("release") or next((each for each in jobs.values() if each.get("at") == RELEASE), {})
+    releases = (each for name, each in jobs.items() if name == "release" or each.get("at") == RELEASE)
     return ImageSettings(
         port=int(port) if port.isdecimal() else None,
         health_path=slash + path or None,
@@ -142,7 +142,7 @@ def written_settings(document: Mapping[str, Json], container: str) -> ImageSetti
         directories={path: name for path, name in mounts.items() if isinstance(name, str)},
         discarded=list(application.get("image-paths", ())),
         backing=[each for each in BackingService if _has_backing(document, each)],
-        release=_written_commands(release),
+        release=_written_commands(next(releases, {})),
         workers=[_written_commands(each) for each in containers.values() if each.get("like") == container],
     )
 

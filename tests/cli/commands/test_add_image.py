@@ -130,6 +130,7 @@ def test_same_image_takes_a_forgotten_database_and_a_file_of_variables(mesh, reg
     registry.push("example/storefront:1.4", **WEB)
     (file := tmp_path / "variables").write_text("MODE=fast\nSECRET_KEY=GMCANARY-1\n")
     done = add(mesh, SHOP, "--name", "shop", "--from-file", str(file), *ON_ATHENS)
+    file.unlink()
     assert "GMCANARY" not in done.output + git(mesh.bare, "show", "main")
     add(mesh, SHOP, "--name", "shop", "--with", "postgres", "--yes")
     web = runs(mesh, "shop@athens")["web"]
