@@ -53,11 +53,11 @@ class ExistingModule(Struct, frozen=True, kw_only=True):
         current = written_settings(written, self.container)
         wanted = revise_settings(current, options, seen or RemoteImage(digest=""))
         if seen and (undecided := undecided_volumes(wanted, seen)):
+            keep = " ".join(f"--volume {each}" for each in undecided)
             raise UsageError(
-                f"the image has a volume at {undecided[0]}, which {path} does not mount, "
-                "so its data would be lost at each start; nothing was deployed\n"
-                f"pass --volume {undecided[0]} to keep the data, or --volume none to discard it; "
-                "the module records either choice"
+                f"the image keeps data in {', '.join(undecided)}, which {path} does not mount, "
+                "so it would be lost at each start; nothing was deployed\n"
+                f"pass {keep} to keep the data, or --volume none to discard it; either is needed only once"
             )
         if replace(wanted, entrypoint=()) == current:
             return ModuleRevision()
