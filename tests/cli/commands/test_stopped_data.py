@@ -161,12 +161,12 @@ def is_listed_as_saved(world):
 
 
 def test_service_and_its_server_stay_stopped_through_a_backup_a_move_and_a_restore(site, monkeypatch):
-    def guard_ports(node, runtime, declaration):
+    def guard_ports(node, runtime, declaration, repair):
         for id_, spec in declaration.assignments.items():
             site.guards.update((id_, each.sources) for each in spec.guards)
             if id_ == f"postgres@{site.server_node}" and spec.stopped and "postgres" in site.has_run:
                 assert spec.guards, "it is closed until it has stopped"
-        return original(node, runtime, declaration)
+        return original(node, runtime, declaration, repair=repair)
 
     world, original = site.world, apply._guard_ports
     site.write("last")
