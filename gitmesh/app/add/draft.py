@@ -6,6 +6,7 @@ import re
 import shlex
 from collections.abc import Mapping, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Protocol
 
 from msgspec import Struct, field
@@ -94,6 +95,8 @@ class Addition(Struct, frozen=True):
     listener: DraftListener
     secrets: Mapping[str, Secret] = field(default_factory=dict)
     """The values of supplied secrets, by requirement or setting. They enable optional requirements."""
+    variable_file: Path | None = None
+    """A `.env` file, which `prepare_with_variables` loads."""
     generated: PinnedFiles | None = None
     """For an image, its metadata and the files of its module if that is new."""
     command: str | None = None
@@ -242,7 +245,7 @@ class Addition(Struct, frozen=True):
         self.listener.show_notes([f"{reason}, so {name} will be added too"])
         source, wishes = source_module(base, name, module), AssignOptions(environment=environment)
         provider = replace(self, name=name, source=source, head=base, wishes=wishes, secrets={})
-        provider = replace(provider, generated=None, command=None)
+        provider = replace(provider, variable_file=None, generated=None, command=None)
         return provider._draft(None if self.tree.assignments_of(name) else node)[1]
 
     def _with_secrets(self, base: Checkout, id_: str) -> Checkout:
@@ -315,9 +318,10 @@ class Addition(Struct, frozen=True):
         return f"{self.command or f'gitmesh add {self.source}'}{instance}{environment}"
 
     def _input_flags(self, *values: str) -> str:
-        """Return the --set and --secret options, without which a repeated command would lose its input."""
+        """Return the options without which a repeated command would lose its values and secrets."""
         plain = (f" --set {shlex.quote(each)}" for each in (*self.wishes.values, *values))
-        return "".join((*plain, *(f" --secret {key}=FILE" for key in self.secrets)))
+        loaded = [f" --from-file {shlex.quote(str(self.variable_file))}"] if self.variable_file else []
+        return "".join((*plain, *(f" --secret {key}=FILE" for key in self.secrets), *loaded))
 
     def _select_node(self, base: Checkout, module: Module, pinned: PinnedFiles, requested: str | None) -> str:
         """Return the `requested` node, the node that already has the module, or a suitable node."""

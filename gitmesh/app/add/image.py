@@ -44,6 +44,7 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
     request: ImageRequest
     name: str
     source: str
+    node: str | None
     head: Checkout
     tree: Checkout
     listener: DraftListener
@@ -157,9 +158,8 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
             checkout=self.tree,
             name=self.source,
             container=next(e for e in owners if repository(module.containers[e].image) == repository(image)),
-            bystanders=[
-                each.id for each in self.tree.services_running(self.source) if each.module != self.name
-            ],
+            service=self.name,
+            node=self.node,
         )
         revision = existing.revise(self.request.options, seen)
         self.listener.show_notes(revision.notes)

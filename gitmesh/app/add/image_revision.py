@@ -44,8 +44,9 @@ class ExistingModule(Struct, frozen=True, kw_only=True):
     checkout: Checkout
     name: str
     container: str
-    bystanders: Sequence[str] = ()
-    """The services that run the module, but that the command must not change."""
+    service: str
+    node: str | None
+    """Only `service` may change, and only on this node if there is one."""
 
     def revise(self, options: ImageOptions, seen: RemoteImage | None) -> ModuleRevision:
         """Return the change that the options need. `seen` is None before the build. Raises UsageError."""
@@ -82,8 +83,9 @@ class ExistingModule(Struct, frozen=True, kw_only=True):
         return path, document
 
     def _why_not_editable(self, path: str, is_as_generated: bool) -> str:
-        if self.bystanders:
-            return f"a change would also affect {first_and_more(sorted(self.bystanders))}"
+        running = self.checkout.services_running(self.name)
+        if others := [e.id for e in running if e.module != self.service or self.node not in (None, e.node)]:
+            return f"a change would also affect {first_and_more(sorted(others))}"
         is_own = path == module_path(self.name) and not _COMMENT.search(self.checkout.files[path])
         return "" if is_own and is_as_generated else "it has been edited"
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Mapping, Sequence
+from itertools import product
 from pathlib import PurePosixPath
 
 from msgspec import Struct
@@ -25,6 +26,7 @@ from gitmesh.composefile.common.module_schema import schema_problem
 from gitmesh.composefile.common.words import is_cache, is_port
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.images import ImageFacts, facts_of, unmounted_paths
 from gitmesh.images.registry import RemoteImage
 
@@ -127,14 +129,13 @@ def revise_settings(current: ImageSettings, options: ImageOptions, seen: RemoteI
     backing = [each for each in BackingService if each in (*current.backing, *options.backing)]
     port = options.port or str(current.port or NONE)
     check_options(replace(options, port=port, backing=backing if options.backing else ()))
-    given = (str(PurePosixPath(each)) for each in options.volumes if each != NONE)
     release = _split_command("--release-command", options.release_command)
     keeps_release = not release or _is_same_command(current.release, release)
     wanted = replace(
         current,
         port=None if port == NONE else int(port),
         user=options.user or current.user,
-        volumes=list(dict.fromkeys((*current.volumes, *given))),
+        volumes=_revise_volumes(current, options.volumes),
         backing=backing,
         release=current.release if keeps_release else _start_settings(release, seen),
         workers=_revise_workers(current.workers, options.workers, seen),
@@ -156,6 +157,19 @@ def undecided_volumes(settings: ImageSettings, seen: RemoteImage) -> list[str]:
     paths = (str(PurePosixPath("/", each)) for each in _data_volumes(seen))
     unmounted = unmounted_paths(filter(_is_mountable, paths), settings.volumes)
     return [each for each in unmounted if each not in settings.discarded]
+
+
+def _revise_volumes(current: ImageSettings, options: Sequence[str]) -> list[str]:
+    """Add the new volumes. One inside a kept directory would hide the files there, so it is refused."""
+    given = (str(PurePosixPath(each)) for each in options if each != NONE)
+    new = [each for each in dict.fromkeys(given) if each not in current.volumes]
+    for path, kept in product(new, current.directories):
+        if is_at_or_below(path, kept):
+            raise UsageError(
+                f"the module already keeps {kept}, and a new directory at {path} would hide the files there\n"
+                f"omit --volume {path}"
+            )
+    return [*current.volumes, *new]
 
 
 def _revise_workers(

@@ -123,12 +123,12 @@ def add_service(
         request = replace(request, node=preferred, wishes=alerts.wishes, secrets=alerts.secrets)
     addition, image = addition_of(request, head, tree, listener, prompter), None
     if request.image:
-        from_image = _image_addition(request.image, addition)
+        from_image = _image_addition(request.image, addition, request.node)
         image = from_image.draft(image_prompter)
         addition = replace(with_module_files(addition, image.files), command=from_image.command)
     # Reported first, because an outdated module may be the reason why an option is rejected.
     listener.show_notes(list(update_notes(tree, [source])))
-    node, after = prepare_with_variables(addition, request.node, request.variable_file)
+    node, after = prepare_with_variables(addition, request.node)
     if image and not head.assignments_of(name):
         after = with_image(after, f"{name}@{node}", image.image)
     wired = list(connections(after.resolve()[0], f"{name}@{node}"))
@@ -161,11 +161,11 @@ def select_image_node(request: AddRequest, listener: AddListener, prompter: Assi
     assert request.image is not None
     head, tree = open_mesh(request.folder, _update_clone(request, listener).commit), open_mesh(request.folder)
     addition = addition_of(request, head, tree, listener, prompter)
-    from_image = _image_addition(request.image, addition)
+    from_image = _image_addition(request.image, addition, request.node)
     addition = replace(addition, generated=from_image.provisional_files(), command=from_image.command)
     node = require_node(head.mesh, addition.select_node(request.node))
     wishes = replace(request.wishes, places=())  # the image's volumes are not known yet
-    rehearse(replace(addition, wishes=wishes), node.name, request.variable_file)
+    rehearse(replace(addition, wishes=wishes), node.name)
     return node
 
 
@@ -185,6 +185,7 @@ def addition_of(
         prompter=prompter,
         listener=listener,
         secrets=request.secrets,
+        variable_file=request.variable_file,
     )
 
 
@@ -196,11 +197,12 @@ def with_module_files(addition: Addition, files: PinnedFiles) -> Addition:
     return replace(addition, generated=files, wishes=wishes)
 
 
-def _image_addition(image: ImageRequest, addition: Addition) -> ImageAddition:
+def _image_addition(image: ImageRequest, addition: Addition, node: str | None) -> ImageAddition:
     return ImageAddition(
         request=image,
         name=addition.name,
         source=addition.source,
+        node=node,
         head=addition.head,
         tree=addition.tree,
         listener=addition.listener,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -19,10 +18,10 @@ from gitmesh.core.model.refusal import Fix
 _AS_SECRET = Fix("pass it as --secret env.NAME=FILE, or in the file of --from-file, which encrypts it")
 
 
-def prepare_with_variables(addition: Addition, node: str | None, file: Path | None) -> tuple[str, Checkout]:
-    """Return what `Addition.prepare` does, with the variables of `file`. Raises CommandError."""
+def prepare_with_variables(addition: Addition, node: str | None) -> tuple[str, Checkout]:
+    """Return what `Addition.prepare` does, with the variables of its file. Raises CommandError."""
     node, after = addition.prepare(node)
-    if file is None:
+    if (file := addition.variable_file) is None:
         return node, after
     loaded = load_variable_file(after, VariableScope(f"{addition.name}@{node}"), file)
     given = {*addition.secrets, *(each.partition("=")[0] for each in addition.wishes.values)}
@@ -35,10 +34,10 @@ def prepare_with_variables(addition: Addition, node: str | None, file: Path | No
     return node, after.with_files(loaded.edit.changes)
 
 
-def rehearse(addition: Addition, node: str, file: Path | None) -> Checkout | None:
+def rehearse(addition: Addition, node: str) -> Checkout | None:
     """Draft the service without questions, and return None if it needs answers. Raises CommandError."""
     try:
-        after = prepare_with_variables(replace(addition, prompter=None), node, file)[1]
+        after = prepare_with_variables(replace(addition, prompter=None), node)[1]
     except RefusedError:
         if addition.prompter is None:
             raise

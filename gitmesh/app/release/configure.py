@@ -19,11 +19,28 @@ from gitmesh.app.images.updates import ImageLookups, updated_definitions
 from gitmesh.app.release.request import ReleaseRequest
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.mesh import Assignment
+from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.images.registry import RemoteImage
 from gitmesh.images.update import ImageLine, ImageUpdate
 
 _PROVISIONAL_DIGEST = f"sha256:{'1' * 64}"
+
+
+def configured_container(lines: Sequence[ImageLine]) -> str | None:
+    """Return the container to which the options apply, and whose mounts are compared with the image."""
+    return next((line.keys[1] for line in lines if line.keys[0] == "containers"), None)
+
+
+def replaced_secret_warning(before: Checkout, after: Checkout) -> str | None:
+    """Return a warning if the options encrypt a stored secret again, perhaps from an outdated file."""
+    stored, drafted = before.mesh.handed, after.mesh.handed
+    if not (replaced := sorted(name for name in stored if drafted.get(name) not in (None, stored[name]))):
+        return None
+    return (
+        f"this release replaces the stored value of {first_and_more(replaced)}; omit --secret and "
+        "--from-file unless it has changed, or `status` will report that the secret was reused"
+    )
 
 
 class ReleaseOptions(Struct, frozen=True):
@@ -37,16 +54,16 @@ class ReleaseOptions(Struct, frozen=True):
     ) -> Mapping[str, bytes]:
         """Return the changes to the module whose image `lines` are released."""
         request = self.request
-        container = next((line.keys[1] for line in lines if line.keys[0] == "containers"), None)
-        if container is None:
+        if (container := configured_container(lines)) is None:
             if request.image_options != ImageOptions():
                 raise UsageError("options such as --with apply to a container, but only jobs are released")
             return {}
-        name, node = request.service.name, request.service.node
-        running = checkout.services_running(request.module)
-        others = [each.id for each in running if each.module != name or node not in (None, each.node)]
         module = ExistingModule(
-            checkout=checkout, name=request.module, container=container, bystanders=others
+            checkout=checkout,
+            name=request.module,
+            container=container,
+            service=request.service.name,
+            node=request.service.node,
         )
         revision = module.revise(request.image_options, seen)
         if seen:
@@ -61,7 +78,7 @@ class ReleaseOptions(Struct, frozen=True):
         tree = tree.with_files(self.module_files(tree, lines, None))
         service = self.request.service
         addition = addition_of(service, head, tree, self.listener, self.request.prompter)
-        rehearse(addition, node, service.variable_file)
+        rehearse(addition, node)
 
     def apply(
         self,
@@ -79,9 +96,9 @@ class ReleaseOptions(Struct, frozen=True):
             addition = addition_of(service, after, after, self.listener, request.prompter)
             addition = with_module_files(addition, PinnedFiles(dict(files)))
             if seen:
-                after = prepare_with_variables(addition, each.node, service.variable_file)[1]
+                after = prepare_with_variables(addition, each.node)[1]
             else:
-                after = rehearse(addition, each.node, service.variable_file) or after
+                after = rehearse(addition, each.node) or after
         if paths := changed_paths(head, after):
             self._confirm(head, after, paths, is_built=seen is not None)
         return after

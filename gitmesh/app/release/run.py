@@ -24,7 +24,7 @@ from gitmesh.app.nodes.site import Site
 from gitmesh.app.publish.base import Base, prepare_clone
 from gitmesh.app.publish.publisher import MeshChange, publish, require_separable
 from gitmesh.app.publish.pull_requests import PushedBranch
-from gitmesh.app.release.configure import ReleaseOptions
+from gitmesh.app.release.configure import ReleaseOptions, configured_container, replaced_secret_warning
 from gitmesh.app.release.engine import BuildEngine, BuiltImage, find_engine
 from gitmesh.app.release.intent import ReleaseAction, decide_first_release, decide_update
 from gitmesh.app.release.private_files import private_file_warning
@@ -128,10 +128,13 @@ class _Release(Struct, frozen=True):
             self._warn(f"{id_} is stopped, and runs this release after `gitmesh resume {id_}`")
         lines = self._lines(head, pin_owners(head, services))
         edited = {line.assignment.at.file if line.assignment else line.file for line in lines}
-        edited |= changed_paths(head, self._options.apply(head, services, lines, None))
+        drafted = self._options.apply(head, services, lines, None)
+        edited |= changed_paths(head, drafted)
         require_separable(base, MeshChange("", {path: head.files.get(path) for path in edited}))
         upload = _Upload.to(lines[0].repository, self.engine, head)
         upload.require_lookups()
+        if warning := replaced_secret_warning(head, drafted):
+            self._warn(warning)
 
         image = self._build(head, [require_node(head.mesh, each.node) for each in services])
         base, head = _update_clone(self.clone, request)  # main may have changed during the build
@@ -252,8 +255,6 @@ class _Release(Struct, frozen=True):
     def _image_request(self, reference: str) -> ImageRequest:
         request, here = self.request, Path.cwd()
         command = ["gitmesh", "release", request.module, *request.build_words(here)]
-        if file := request.service.variable_file:
-            command.append(f"--from-file={file}")
         if not here.is_relative_to(self.clone.folder):
             command.append(f"--repo={self.clone.folder}")
         return ImageRequest(reference=reference, options=request.image_options, command=command)
@@ -305,8 +306,13 @@ class _Release(Struct, frozen=True):
 
         A line that has the digest keeps its tag, because another tag would restart the service.
         """
-        decided = declared_volumes(image.facts.config)  # `ReleaseOptions` has compared them with the module
-        lines = [replace(each, mounted=(*each.mounted, *decided)) for each in lines if each.digest != digest]
+        # `ReleaseOptions` has compared the image's volumes with this container.
+        compared, decided = ("containers", configured_container(lines)), declared_volumes(image.facts.config)
+        lines = [
+            replace(each, mounted=(*each.mounted, *decided)) if each.keys == compared else each
+            for each in lines
+            if each.digest != digest
+        ]
         with_login = replace(
             checkout, mesh=replace(checkout.mesh, registries=upload.checkout.mesh.registries)
         )

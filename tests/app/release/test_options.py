@@ -6,10 +6,13 @@ from hashlib import sha256
 from unittest.mock import Mock
 
 import pytest
+from click.testing import CliRunner
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.release.engine import BuildEngine, BuiltImage
+from gitmesh.app.release.workflow import WrittenWorkflow
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.cli.main import cli
 from gitmesh.cli.output.sync import SyncOutput
 from gitmesh.images.registry import describe_image
 from gitmesh.repo.yaml.document import read
@@ -44,12 +47,13 @@ class Project:
     def edit(self, **config):
         self.config |= config
 
+    def command(self, name, *words):
+        where = ("--node=athens", "--arch=amd64", f"--image={self.images.address}/shop")
+        return ["release", name, str(self.folder), *words, *where, f"--repo={self.world.mesh}"]
+
     def release(self, name, *words, code=0):
         self.steps, before = [], self.main()
-        where = ("--node=athens", "--arch=amd64", f"--image={self.images.address}/shop")
-        done = gitmesh(
-            "release", name, self.folder, *words, *where, "--format=json", "--repo", self.world.mesh
-        )
+        done = gitmesh(*self.command(name, *words), "--format=json")
         assert done.exit_code == code, (done.output, done.exception)
         assert not git(self.world.mesh, "status", "--short") and (code == 0 or self.main() == before)
         return json.loads(done.stdout)
@@ -91,6 +95,36 @@ def test_later_release_applies_new_options_and_accepts_the_first_ones(shop):
     assert not shop.release("shop", *first)["changed"]
 
 
+def test_new_options_are_confirmed_in_a_terminal_before_the_push(shop, monkeypatch):
+    shop.release("shop", "--yes")
+    shop.steps, before, command = [], shop.main(), shop.command("shop", "--with=postgres")
+    monkeypatch.setattr("gitmesh.cli.commands.release.is_interactive", lambda: True)
+    assert CliRunner().invoke(cli, command, input="n\n").exit_code == 1
+    assert (shop.steps, shop.main(), git(shop.world.mesh, "status", "--short")) == (["build"], before, "")
+    assert CliRunner().invoke(cli, command, input="y\n").exit_code == 0
+    assert "DATABASE_URL" in runs(shop.world, "shop@athens")["web"].env_file
+    assert CliRunner().invoke(cli, command, input="").exit_code == 0
+
+
+def test_stopped_service_takes_an_image_but_no_options(shop):
+    shop.release("shop", "--yes")
+    shop.world.edit("assignments/athens/shop.yaml", ["stopped"], True)
+    shop.world.commit_push()
+    shop.edit(Cmd=["two"])
+    assert shop.refuse("shop", "--with=postgres", "--yes", code=3)["command"].startswith("gitmesh resume")
+    released = shop.release("shop")
+    assert released["changed"] and len(released["warnings"]) == 1
+
+
+def test_workflow_takes_no_options_of_the_service(shop, monkeypatch):
+    write = Mock(return_value=WrittenWorkflow(shop.folder, []))
+    monkeypatch.setattr("gitmesh.app.release.workflow.write_workflow", write)
+    for option in ("--with=postgres", "--set=env.MODE=fast", f"--from-file={shop.folder}/Dockerfile"):
+        shop.refuse("shop", "--workflow=github", option)
+    shop.release("shop", "--workflow=github", "--environment=production")
+    write.assert_called_once()
+
+
 def test_edited_module_is_refused_with_the_lines_to_add(shop):
     shop.release("shop", "--worker=work", "--yes")
     shop.world.edit(MODULE, ["containers", "web", "limits"], {"memory": "1G"})
@@ -119,8 +153,18 @@ def test_new_volume_needs_one_decision(shop):
     shop.refuse("shop", "--volume=/data", "--yes", steps=["build"])
     assert not shop.release("shop", "--volume=/data", "--volume=none", "--yes")["warnings"]
     assert written(shop.world)["containers"]["web"]["mounts"] == {"/srv": "data", "/data": "data-2"}
+    shop.refuse("shop", "--volume=/data/uploads", "--yes")
     shop.edit(Cmd=["two"])
     assert shop.release("shop")["changed"]
+
+
+def test_new_volume_of_a_second_container_is_reported(shop):
+    image = shop.release("shop", "--volume=/data", "--yes")["image"]
+    shop.world.edit(MODULE, ["containers", "worker"], {"image": image})
+    shop.world.commit_push()
+    shop.edit(Volumes={"/data": {}})
+    (warning,) = shop.release("shop")["warnings"]
+    assert warning.startswith("shop.worker:")
 
 
 def test_name_with_an_environment_adds_an_instance(shop):
@@ -149,10 +193,18 @@ def test_variables_are_checked_before_the_build_and_loaded_from_a_file(shop, tmp
     shop.release("shop", f"--from-file={file}", "--yes")
     web = runs(shop.world, "shop@athens")["web"]
     assert ({*web.env}, {*web.env_file}) == ({"PORT", "MODE"}, {"SECRET_KEY"})
-    file.write_text("TZ=UTC\n")
-    shop.release("shop", f"--from-file={file}", "--yes")
+    assert len(shop.release("shop", f"--from-file={file}", "--yes")["warnings"]) == 1
+    file.write_text("TZ=UTC\nAPI_TOKEN=GMCANARY-3\n")
+    assert not shop.release("shop", f"--from-file={file}", "--yes")["warnings"]
+    file.unlink()
     assert "TZ" in runs(shop.world, "shop@athens")["web"].env
     assert "GMCANARY" not in git(shop.world.bare, "log", "--patch", "main")
+
+
+def test_file_of_variables_in_the_build_context_is_reported(shop):
+    commit(write_mesh(shop.folder, {"Dockerfile": "FROM scratch\nCOPY app /\n", "app/settings": "A=1\n"}))
+    (warning,) = shop.release("shop", f"--from-file={shop.folder}/app/settings", "--yes")["warnings"]
+    assert "app/settings" in warning
 
 
 def test_equal_digest_commits_nothing_and_ports_are_compared_with_the_module(shop):

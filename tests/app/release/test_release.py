@@ -204,10 +204,10 @@ def test_first_release_with_a_secret_continues_after_a_failed_push(mesh, tmp_pat
     assert not release(*words)["warnings"]
     history = git(mesh.bare, "log", "--patch", "main")
     assert "API_KEY" in history and "for-the-shop-only" not in history
-    assert not release(*words)["warnings"]
+    assert len(release(*words)["warnings"]) == 1  # the secret is replaced
 
     commit(write_mesh(Path.cwd(), {"key": "in-the-context"}))
-    assert len(release(*words[:-1], "--secret=env.API_KEY=key")["warnings"]) == 1
+    assert len(release(*words[:-1], "--secret=env.OTHER_KEY=key")["warnings"]) == 1
 
 
 def test_podman_finds_a_short_name_at_docker_hub(shop, station, tmp_path, monkeypatch):

@@ -129,12 +129,22 @@ def test_first_command_supplies_plain_and_secret_variables(mesh, registry, tmp_p
 def test_same_image_takes_a_forgotten_database_and_a_file_of_variables(mesh, registry, tmp_path):
     registry.push("example/storefront:1.4", **WEB)
     (file := tmp_path / "variables").write_text("MODE=fast\nSECRET_KEY=GMCANARY-1\n")
-    done = add(mesh, SHOP, "--name", "shop", "--from-file", str(file), *ON_ATHENS)
+    words = (SHOP, "--name", "shop", "--from-file", str(file))
+    assert str(file) in add_json(mesh, *words, "--yes", code=2)["error"]["command"]
+    done = add(mesh, *words, *ON_ATHENS)
     file.unlink()
     assert "GMCANARY" not in done.output + git(mesh.bare, "show", "main")
     add(mesh, SHOP, "--name", "shop", "--with", "postgres", "--yes")
     web = runs(mesh, "shop@athens")["web"]
     assert ({*web.env}, {*web.env_file}) == ({"PORT", "MODE"}, {"SECRET_KEY", "DATABASE_URL"})
+
+
+def test_options_for_another_node_leave_the_first_one_unchanged(mesh, registry):
+    registry.push("example/storefront:1.4", **WEB)
+    add(mesh, SHOP, "--name", "shop", "--port", "none", *ON_ATHENS)
+    add(mesh, SHOP, "--name", "shop", "--worker", "work", "--node", "sparta", "--yes", code=2)
+    assert_unchanged(mesh, "Add shop@athens")
+    add(mesh, SHOP, "--name", "shop", "--node", "sparta", "--yes")
 
 
 def test_bare_tag_skips_only_declared_sidecars(mesh):
