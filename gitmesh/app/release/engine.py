@@ -11,7 +11,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -64,7 +64,9 @@ class BuildEngine(Struct, frozen=True):
             options.append("--load")  # or a builder in a container leaves an earlier image under the name
         # An attestation has the time of its build, so an unchanged image would get a new digest.
         settings = {"BUILDX_NO_DEFAULT_ATTESTATIONS": "1", **_environment()}
-        with docker_hub_by_default() if self.name == "podman" else nullcontext({}) as search:
+        short_names: AbstractContextManager[dict[str, str]]
+        short_names = docker_hub_by_default() if self.name == "podman" else nullcontext({})
+        with short_names as search:
             done = self._run(["build", *options, str(source.folder)], settings | search, stdout=_STDERR)
         if done.returncode:
             raise _build_error(architecture)
