@@ -215,7 +215,7 @@ def test_mailbox_instructions_include_disabling_actions(tmp_path: Path) -> None:
         "help": gitmesh("init", "--help").output,
     }
     for path in (
-        "docs/how-to/git-hosts.md",
+        "docs/reference/forge-settings.md",
         "mesh-repo-template/mesh.yaml",
         "mesh-repo-template/README.md",
         "schemas/mesh.json",
