@@ -309,6 +309,7 @@ def test_paths_survive_a_start_first_update(booted: Lab) -> None:
 
 def test_rolled_back_version_keeps_its_paths(booted: Lab) -> None:
     operate(booted, "gitmesh pin shop@athens database --unset")
+    operate(booted, "gitmesh set shop@athens database.connections --unset")
     sync(booted, "sed -i '/database/d; s/busybox httpd/exit 1; &/' modules/shop/module.yaml", fails=True)
     assert_paths(booted, AFTER_MOVE)
     sync(booted, "sed -i 's/exit 1; //' modules/shop/module.yaml")
