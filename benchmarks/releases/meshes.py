@@ -15,6 +15,12 @@ from tests.lab.quick_start import LAPTOP, run_on_laptop, use_lab_modules
 
 BYTECODE = "PYTHONPYCACHEPREFIX=/root/bytecode"
 """The laptop cannot write to the checkout or its dependencies, so Python caches their bytecode here."""
+_LOG_PULLS = """\
+mkdir -p /run/systemd/system/gitmesh.service.d
+printf '[Service]\\nLogLevelMax=info\\n' > /run/systemd/system/gitmesh.service.d/benchmark.conf
+systemctl daemon-reload
+"""
+"""The shipped unit keeps each pull's start and end out of the journal, but the timeline needs them."""
 
 
 @dataclass(frozen=True)
@@ -55,6 +61,8 @@ class BenchmarkMesh:
         self.run("git config user.name operator && git config user.email operator@example.org")
         for node in self.nodes[1:]:
             self.run(f"gitmesh node add {node} --on root@{self.lab.addresses[node]} --yes && gitmesh sync")
+        for node in self.nodes:
+            self.lab[node].shell(_LOG_PULLS)
 
     def write_module(self, application: Application, reference: str) -> None:
         folder = self.clone / "modules" / application.name
