@@ -35,9 +35,8 @@ def applications(request: pytest.FixtureRequest) -> Iterator[Applications]:
 
 
 def with_tier(module: str, grade: str) -> object:
-    """Leave most restores to the soak tier. Those of the first batch cover databases, files and keys."""
-    is_repeat = grade == "restores" and module not in FIRST_BATCH
-    return pytest.param(module, grade, marks=[pytest.mark.soak] if is_repeat else [])
+    """Leave later batches to the soak tier. The first covers every grade, with databases, files and keys."""
+    return pytest.param(module, grade, marks=[] if module in FIRST_BATCH else [pytest.mark.soak])
 
 
 @pytest.mark.parametrize(("module", "grade"), [with_tier(*each) for each in list_checks()])
@@ -55,6 +54,7 @@ def test_application(applications: Applications, module: str, grade: str) -> Non
         raise
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize(("installed", "is_updated"), [("6.0.10", True), ("10.0", False)])
 def test_image_updates_only_an_older_wordpress(
     applications: Applications, installed: str, is_updated: bool

@@ -35,7 +35,7 @@ from tests.apps.sign_on_site import (
 )
 from tests.apps.site import ADDRESS, DOMAIN, NODE, Site
 
-pytestmark = [pytest.mark.system, pytest.mark.real]
+pytestmark = [pytest.mark.soak, pytest.mark.real]
 KEPT_SITE = os.environ.get("GITMESH_APPS_SITE")
 GITEA_CALLBACK = f"{OIDC_STARTS[1]}/callback"
 GITEA_CLIENT = f"gitmesh-app-gitea_{NODE}"
@@ -294,7 +294,7 @@ def test_sign_in_works_after_client_secrets_rotate(site: Site, provider: App) ->
     assert 'value="group:family"' in open_session(gitea).get("/-/admin/auths/1").text
 
 
-@pytest.mark.parametrize("container", ["forward-auth", pytest.param("provider", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("container", ["forward-auth", "provider"])
 def test_outage_denies_access_and_status_names_it(site: Site, provider: App, container: str) -> None:
     browser = open_board(provider, MEMBER)
     site.sh(f"systemctl stop hellas.sso.{container}")
@@ -323,7 +323,6 @@ def test_client_is_removed_with_its_requirement(site: Site, provider: App) -> No
     assert "Password" in login["visible"] and "sso" not in login["visible"]
 
 
-@pytest.mark.soak
 def test_external_provider_serves_applications_and_routes(site: Site) -> None:
     """Miniflux has its own client, and Gitea shares the client of the routes."""
     site.add("sso-external")
@@ -349,7 +348,6 @@ def test_external_provider_serves_applications_and_routes(site: Site) -> None:
     assert gitea.url == f"https://gitea.{DOMAIN}/" and "dwho" in gitea.text
 
 
-@pytest.mark.soak
 def test_status_names_an_external_outage(site: Site) -> None:
     site.sh(f"systemctl stop {sso_external.UNIT}")
     assert Browser(site, BOARD).get("/").status_code == 502

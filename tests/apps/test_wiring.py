@@ -29,7 +29,7 @@ from tests.apps.site import NODE, Site
 from tests.apps.wait import wait_until
 from tests.apps.wired_site import SECOND, add_services, boot_two_nodes
 
-pytestmark = [pytest.mark.system, pytest.mark.real]
+pytestmark = [pytest.mark.soak, pytest.mark.real]
 KEPT_SITE = os.environ.get("GITMESH_APPS_SITE")
 
 
@@ -112,7 +112,6 @@ def test_gitea_uses_all_three_providers(site: Site, gitea: Gitea) -> None:
     wait_until(lambda: {each["metric"]["node"] for each in query(site, "gitmesh_info")} == {NODE, SECOND})
 
 
-@pytest.mark.soak
 def test_rotation_replaces_all_three_secrets(site: Site, gitea: Gitea) -> None:
     old, attachment = gitea.settings(), gitea.attach()
     site.sh("gitmesh rotate gitea.smtp gitea.objects gitea.scraped --yes")
@@ -130,7 +129,6 @@ def test_rotation_replaces_all_three_secrets(site: Site, gitea: Gitea) -> None:
         assert site.sh(f"gitmesh exec gitea -- sh -c {command}").strip() == status
 
 
-@pytest.mark.soak
 def test_restore_brings_back_an_attachment(site: Site, gitea: Gitea) -> None:
     attachment = gitea.attach()
     site.sh("gitmesh backup run gitea")
@@ -147,7 +145,6 @@ def test_node_can_command_the_bucket_master(site: Site, gitea: Gitea) -> None:
     assert f"gitea-{SECOND}" in volumes
 
 
-@pytest.mark.soak
 def test_wrong_account_password_appears_in_status_and_alerts(site: Site, gitea: Gitea) -> None:
     def use_password(password: str) -> dict[str, str]:
         supply_secret(site, "password", password)
@@ -174,7 +171,6 @@ def test_miniflux_metrics_reach_only_prometheus(site: Site) -> None:
     assert App(site, "miniflux").browser().get("/metrics").status_code == 404
 
 
-@pytest.mark.soak
 def test_opting_out_removes_settings_login_and_target(site: Site, gitea: Gitea) -> None:
     def has_login() -> bool:
         site.sh("gitmesh sync")

@@ -13,7 +13,7 @@ from tests.ci import changes
 from tests.real import PROJECT, require
 from tests.world import World, git
 
-pytestmark = [pytest.mark.system, pytest.mark.real]
+pytestmark = [pytest.mark.soak, pytest.mark.real]
 
 PROGRAMS = PROJECT / ".venv/forge/bin"
 MERGE_REQUEST = {

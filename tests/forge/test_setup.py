@@ -206,7 +206,7 @@ def test_rerun_corrects_drift_and_proposes_an_upgrade(
     assert operator.setup(0)["changes"] == []
 
 
-@pytest.mark.system
+@pytest.mark.soak
 def test_setup_resumes_after_every_step(operator: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
     world, apply, interrupted = operator.world, run._Setup._apply, []
     operator.start("delphi")
@@ -313,7 +313,7 @@ def test_revoking_the_controller_asks_and_can_be_undone(
     operator.on_node("delphi", "deploy")
 
 
-@pytest.mark.system
+@pytest.mark.soak
 def test_upgrade_resumes_and_proposes_one_pull_request(
     operator: Operator, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -19,7 +19,7 @@ from tests.lab.backup_mesh import RESTIC, URL, backup_mesh
 from tests.lab.mesh import FIRST_NODE, LabMesh
 from tests.lab.network import MESH
 
-pytestmark = [pytest.mark.system, pytest.mark.real]
+pytestmark = [pytest.mark.soak, pytest.mark.real]
 APP, CONTAINER = "notes@athens", "hellas.notes.notes"
 DATA = "/root/notes"
 MEGABYTES = int(os.environ.get("GITMESH_BACKUP_MB", "60"))

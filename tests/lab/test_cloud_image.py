@@ -242,6 +242,7 @@ def test_machine_that_cannot_reach_git_is_not_enrolled(booted: Lab) -> None:
     assert not in_clone(booted, "git status --short")
 
 
+@pytest.mark.soak
 def test_second_node_with_podman_5_sees_the_ipv6_client(booted: Lab) -> None:
     second, address = booted[SECOND], ipv6_of(booted, SECOND)
     in_clone(booted, f"gitmesh node add {SECOND} --on admin@{JUMP} --yes")
@@ -255,6 +256,7 @@ def test_second_node_with_podman_5_sees_the_ipv6_client(booted: Lab) -> None:
     assert output.startswith("SSH-2.0") and f"[{CLIENT}]" in output
 
 
+@pytest.mark.soak
 def test_allow_list_sees_the_ipv6_client(booted: Lab) -> None:
     deploy(booted, f"gitmesh set gitea@{SERVER} web.allow 2001:db8:9::/120,{booted.addresses[LAPTOP]}/32")
     assert site_status(booted, f"-6 --interface {CLIENT}") == 200

@@ -21,7 +21,7 @@ from tests.lab.quick_start import ACME, LAPTOP, SERVER, SITE, boot_machines, run
 from tests.lab.registry import push_image
 from tests.real import PROJECT
 
-pytestmark = [pytest.mark.system, pytest.mark.real]
+pytestmark = [pytest.mark.soak, pytest.mark.real]
 START = f"gitmesh start example.org root@{WORLD}.7 --dns-provider httpreq --dns-credentials dns.env --yes"
 LEGO = f"lego@{SERVER}"
 _MODULE = PROJECT / "catalogue/modules/lego"

@@ -293,12 +293,14 @@ def test_rules_survive_a_firewall_reload(booted: Lab, firewall: str) -> None:
         pull(machine)
 
 
+@pytest.mark.soak
 def test_paths_follow_a_move(booted: Lab) -> None:
     sync(booted, "gitmesh move files delphi")
     eventually(lambda: assert_paths(booted, AFTER_MOVE))
     assert_started_isolated(booted)
 
 
+@pytest.mark.soak
 def test_paths_survive_a_start_first_update(booted: Lab) -> None:
     before = containers(booted)["shop.main"]
     sync(booted, "sed -i 's/VERSION: one/VERSION: two/' modules/shop/module.yaml")
@@ -307,6 +309,7 @@ def test_paths_survive_a_start_first_update(booted: Lab) -> None:
     assert_started_isolated(booted)
 
 
+@pytest.mark.soak
 def test_rolled_back_version_keeps_its_paths(booted: Lab) -> None:
     operate(booted, "gitmesh pin shop@athens database --unset")
     operate(booted, "gitmesh set shop@athens database.connections --unset")
@@ -316,6 +319,7 @@ def test_rolled_back_version_keeps_its_paths(booted: Lab) -> None:
     assert_paths(booted, AFTER_MOVE | {"shop.main": "shop.main:8080 athens:8001 outside"})
 
 
+@pytest.mark.soak
 def test_node_without_nft_starts_containers_only_in_report_mode(booted: Lab) -> None:
     machine, running = booted[SERVER], containers(booted)
     machine.shell("mv /usr/sbin/nft /root")
@@ -332,6 +336,7 @@ def test_node_without_nft_starts_containers_only_in_report_mode(booted: Lab) -> 
     assert reached(machine, containers(booted)["files.main"].pid, targets) == targets.keys()
 
 
+@pytest.mark.soak
 def test_leave_removes_the_rules(booted: Lab) -> None:
     booted[SECOND].shell("gitmesh leave --yes")
     assert "gitmesh" not in booted[SECOND].shell("nft list tables")

@@ -15,7 +15,7 @@ from tests.lab.own_registry import HOST, offer_registry
 from tests.lab.quick_start import LAPTOP, SECOND, SERVER, password_in, run_on_laptop
 from tests.lab.snapshots import started_mesh
 
-pytestmark = [pytest.mark.system, pytest.mark.real]
+pytestmark = [pytest.mark.soak, pytest.mark.real]
 SPARE = "thebes"
 SHOP = f"""\
 module: shop
@@ -83,7 +83,6 @@ def test_reader_cannot_push_and_clean_up_keeps_the_previous_image(booted):
     assert sorted(json.loads(listed)["Tags"]) == ["1", "2"]
 
 
-@pytest.mark.soak
 def test_recovery_restores_the_registry_first(booted):
     run(booted, f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} && gitmesh backup run")
     booted[SERVER].cut_power()
@@ -91,7 +90,6 @@ def test_recovery_restores_the_registry_first(booted):
     assert started_versions(booted[SPARE]) == "122"
 
 
-@pytest.mark.soak
 def test_application_moves_together_with_the_registry(booted):
     run(booted, f"gitmesh node add {SECOND} --on root@{booted.addresses[SECOND]} --yes")
     run(booted, f"gitmesh node remove {SERVER} --to {SECOND} {KEYS} --yes --dns-changed")

@@ -21,7 +21,7 @@ from tests.lab.registry import Registry
 from tests.lab.software import POSTGRES
 from tests.real import require
 
-pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
+pytestmark = [pytest.mark.soak, pytest.mark.real, pytest.mark.rule("G8")]
 NOTES = """\
 module: notes
 requires:
@@ -207,13 +207,11 @@ def test_upgrade_resumes_after_a_kill_and_keeps_the_old_cluster(house: LabMesh) 
     house.until("the old cluster is gone", lambda: house.sh(f"ls {OLD}/..") == "data\n")
 
 
-@pytest.mark.soak
 def test_database_follows_a_pin_to_a_new_server_on_the_same_node(house: LabMesh) -> None:
     house.sh("gitmesh assign spare delphi")
     change_provider(house, "postgres@delphi", "spare@delphi")
 
 
-@pytest.mark.soak
 def test_earlier_copy_at_the_target_is_kept_until_purged(house: LabMesh) -> None:
     earlier = rows(house, "spare@sparta")
     change_provider(house, "spare@delphi", "spare@sparta")
@@ -225,7 +223,6 @@ def test_earlier_copy_at_the_target_is_kept_until_purged(house: LabMesh) -> None
     await_writes(house)
 
 
-@pytest.mark.soak
 def test_failed_provider_change_survives_a_reboot_and_a_revert(house: LabMesh) -> None:
     since, psql = len(acknowledged(house)), "podman exec hellas.spare.postgres psql -U postgres notes_delphi"
     table = "CREATE TABLE odd (n int CHECK (version() !~ 'SQL 18')); INSERT INTO odd VALUES (1)"

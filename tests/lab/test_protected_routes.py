@@ -219,6 +219,7 @@ def test_status_names_a_stopped_sign_in_server(house: LabMesh) -> None:
     house.until("the mesh recovers", house.is_settled)
 
 
+@pytest.mark.soak
 def test_wildcard_certificate_reaches_only_the_edge_and_is_renewed(house: LabMesh) -> None:
     file = house.file("../own.pem")
     for _ in range(2):
@@ -242,6 +243,7 @@ def test_wildcard_certificate_reaches_only_the_edge_and_is_renewed(house: LabMes
     assert visit(house, "other@sparta") == "hello200"
 
 
+@pytest.mark.soak
 def test_overview_is_published_behind_sign_in_and_kept_current(house: LabMesh) -> None:
     house.sh("gitmesh add overview --node sparta --wait 0 --yes", check=False)  # 1: not deployed yet
     house.sh("gitmesh deploy")
@@ -253,6 +255,7 @@ def test_overview_is_published_behind_sign_in_and_kept_current(house: LabMesh) -
     assert visit(house, "site@sparta", *SESSION) == "403"
 
 
+@pytest.mark.soak
 def test_ports_reopen_when_the_protection_is_removed(house: LabMesh) -> None:
     house.sh("gitmesh unassign overview sparta && gitmesh set site@sparta web.allow --unset")
     set_sign_in(house, required=False)

@@ -107,12 +107,14 @@ def test_node_application_with_postgres_and_a_migration(booted):
     assert json.loads(visit(booted, "shop", "olives", "--request POST")) == [ORDER]
 
 
+@pytest.mark.soak
 def test_python_application_with_a_celery_worker(booted):
     worker = "celery --app=tasks worker --concurrency=1"
     release(booted, "sums", f"--engine podman --with redis --worker '{worker}' --yes")
     assert visit(booted, "sums", "?n=40&n=2") == "42"
 
 
+@pytest.mark.soak
 def test_second_release_migrates_the_existing_rows(booted):
     migration = "ALTER TABLE orders ADD amount int DEFAULT 3;"
     (booted[LAPTOP].home / "shop/migrations/2-amount.sql").write_text(migration)

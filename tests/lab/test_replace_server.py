@@ -28,7 +28,7 @@ from tests.lab.quick_start import LAPTOP, SECOND, SERVER, SITE, password_in
 from tests.lab.snapshots import started_mesh
 from tests.lab.workstation import REPOSITORY, Workstation
 
-pytestmark = [pytest.mark.system, pytest.mark.real]
+pytestmark = [pytest.mark.soak, pytest.mark.real]
 MEGABYTES = int(os.environ.get("GITMESH_REPLACE_MB", "20"))
 SUCCESSOR, SIGN_ON = "corinth", "sso.example.org"
 FILES = "/var/lib/mesh/gitea/data/files"
@@ -140,7 +140,7 @@ def back_up_data(scene: Scene) -> None:
     (scene.point,) = scene.manual_points()
 
 
-@pytest.fixture(scope="module", params=["built-in", pytest.param("forge", marks=pytest.mark.soak)])
+@pytest.fixture(scope="module", params=["built-in", "forge"])
 def scene(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
     with started_mesh(tmp_path_factory, spares=[SUCCESSOR]) as lab, ExitStack() as stack:
         serve_storage(lab)
@@ -222,13 +222,11 @@ def test_writes_and_sign_in_outlast_the_old_server(scene: Scene) -> None:
     scene.assert_signs_in(scene.new)
 
 
-@pytest.mark.soak
 def test_new_controller_deploys(scene: Scene) -> None:
     scene.change(f"gitmesh set gitea env.SERVER={scene.new.name} --sync")
     assert f"SERVER={scene.new.name}" in scene.new.shell("podman exec example.gitea.gitea env").split()
 
 
-@pytest.mark.soak
 def test_new_vault_rotates_a_login(scene: Scene) -> None:
     reveal = f"gitmesh reveal gitea@{scene.new.name}.database --now --stdout 2> /dev/null"
     before = scene.run(reveal)
@@ -237,14 +235,12 @@ def test_new_vault_rotates_a_login(scene: Scene) -> None:
     scene.acknowledged()
 
 
-@pytest.mark.soak
 def test_new_server_backs_up(scene: Scene) -> None:
     earlier = scene.manual_points()
     scene.run("gitmesh backup run")
     assert scene.manual_points() > earlier
 
 
-@pytest.mark.soak
 def test_point_of_the_old_server_is_restored(scene: Scene) -> None:
     latest = max(scene.acknowledged(), key=int)
     scene.change(f"gitmesh restore gitea --at {scene.point} --yes")

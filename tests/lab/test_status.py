@@ -105,6 +105,7 @@ def test_database_outage_is_reported(house: LabMesh) -> None:
     wait_for_causes(house, {})
 
 
+@pytest.mark.soak
 @pytest.mark.rule("E3")
 def test_flushed_firewall_is_repaired_and_drops_are_reported(house: LabMesh) -> None:
     sparta = house.lab["sparta"]
@@ -120,6 +121,7 @@ def test_flushed_firewall_is_repaired_and_drops_are_reported(house: LabMesh) -> 
     wait_for_causes(house, {})
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("node", ["sparta", FIRST_NODE])
 def test_full_disk_is_reported_even_on_the_git_host(house: LabMesh, node: str) -> None:
     with house.lab[node].full_disk():
@@ -127,6 +129,7 @@ def test_full_disk_is_reported_even_on_the_git_host(house: LabMesh, node: str) -
     wait_for_causes(house, {})
 
 
+@pytest.mark.soak
 def test_disk_with_only_reserved_space_is_reported_full(house: LabMesh) -> None:
     """ext4 reserves space for root. Lab disks do not, so git is configured to reject pushes."""
     delphi, config = house.lab[FIRST_NODE], "git config --file /srv/git/hellas.git/config"
@@ -137,6 +140,7 @@ def test_disk_with_only_reserved_space_is_reported_full(house: LabMesh) -> None:
     wait_for_causes(house, {})
 
 
+@pytest.mark.soak
 def test_failed_deploy_and_invalid_main_are_reported(house: LabMesh) -> None:
     key, job = "/etc/gitmesh/controller/deploy.key", "systemctl start hellas.gitmesh-controller.deploy.job"
     house.edit("modules/postgres/module.yaml", "max_connections=300", "max_connections=200")
@@ -154,6 +158,7 @@ def test_failed_deploy_and_invalid_main_are_reported(house: LabMesh) -> None:
     wait_for_causes(house, {})
 
 
+@pytest.mark.soak
 def test_powered_off_node_is_reported(house: LabMesh) -> None:
     house.lab["sparta"].cut_power()
     house.lab.network.cut("sparta")  # its namespace would otherwise keep responding

@@ -216,6 +216,7 @@ def test_node_remove(start):
     site.check()
 
 
+@pytest.mark.soak
 def test_lost_node(start):
     site = start("sparta")
     house = site.house

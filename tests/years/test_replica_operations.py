@@ -184,6 +184,7 @@ def test_recover_leaves_a_surviving_database_alone(shop, role):
         shop.copy("athens").session(*old_login)
 
 
+@pytest.mark.soak
 def test_restore_and_database_move_wait_for_every_replica(shop):
     house = shop.house
     replica = house.add_node()
@@ -227,6 +228,7 @@ def test_restore_and_database_move_wait_for_every_replica(shop):
     shop.check("athens", replica, rows=restored | written)
 
 
+@pytest.mark.soak
 def test_manual_move_and_dump_wait_for_every_replica(shop, monkeypatch, tmp_path):
     house = shop.house
     replica = house.add_node()

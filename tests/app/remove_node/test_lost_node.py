@@ -215,7 +215,7 @@ def check_status_of_unfinished_removal(site):
     assert restore.exit_code == 1 and json.loads(restore.stdout)["error"]["command"] == command
 
 
-@pytest.mark.parametrize("has_server", [False, True])
+@pytest.mark.parametrize("has_server", [False, pytest.param(True, marks=pytest.mark.soak)])
 def test_lost_database_server_is_refilled_through_pull_requests(site, has_server):
     world = site.world
     unsaved = "module: notes\npins: {database: postgres@sparta}\n"
@@ -270,6 +270,7 @@ def run_wikis_on_athens(site, *names, stopped=()):
     site.lost = "athens"
 
 
+@pytest.mark.soak
 def test_other_applications_are_restored_if_one_cannot_be(site):
     world = site.world
     world.write("modules/agent/module.yaml", MODULE.replace("notes", "agent"))
@@ -291,6 +292,7 @@ def test_other_applications_are_restored_if_one_cannot_be(site):
     assert site.file("twin@sparta").read_text() == "saved"
 
 
+@pytest.mark.soak
 def test_stopped_service_stays_stopped(site):
     """The command is also interrupted in each of its waits."""
     world = site.world
@@ -344,6 +346,7 @@ def test_service_that_was_moving_away_is_a_loss_with_a_command(site):
     assert site.file("wiki@delphi").read_text() == site.file("other@delphi").read_text() == "saved"
 
 
+@pytest.mark.soak
 def test_removed_service_returns_on_the_successor(site):
     world = site.world
     run_wikis_on_athens(site, "wiki", "gone")
@@ -361,6 +364,7 @@ def test_removed_service_returns_on_the_successor(site):
     assert site.file("gone@delphi").read_text() == "last"
 
 
+@pytest.mark.soak
 def test_removed_service_returns_without_the_login_of_its_lost_node(site):
     world = site.world
     run_notes_on_athens(site, {"athens/wiki": "{}\n"})

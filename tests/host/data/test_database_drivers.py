@@ -368,7 +368,7 @@ def is_killed_at(change, step, until):
         os._exit(1)
 
 
-@pytest.mark.system
+@pytest.mark.soak
 def test_staging_resumes_after_a_kill_at_each_durable_step(servers, root):
     """These phases restart from their beginning, so one transfer takes all the kills."""
     change, kills = ProviderChange(servers, root, occupied=True), 0
@@ -383,7 +383,7 @@ def test_staging_resumes_after_a_kill_at_each_durable_step(servers, root):
     assert kills > 15
 
 
-@pytest.mark.system
+@pytest.mark.soak
 def test_promotion_resumes_after_a_kill_at_each_durable_step(servers, root):
     for step in itertools.count():
         change = ProviderChange(servers, root, occupied=True)

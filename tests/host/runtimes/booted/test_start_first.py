@@ -150,7 +150,7 @@ def add_ipv6(machine: Machine, number: int) -> None:
     machine.shell(f"ip address replace fd00:55::{number}/64 dev {interface} nodad")
 
 
-@pytest.fixture(scope="module", params=["bookworm", "trixie"])
+@pytest.fixture(scope="module", params=[pytest.param("bookworm", marks=pytest.mark.soak), "trixie"])
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     folder, bare = tmp_path_factory.mktemp("lab") / "machines", {"athens": node_debian(request.param)}
     with lab(folder, {"athens": 11, "sparta": 12}, bare=bare) as booted:
