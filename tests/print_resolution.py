@@ -16,7 +16,7 @@ from gitmesh.core.model.refusal import sort_refusals
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
-from gitmesh.report.terminal import render
+from gitmesh.report.refusals.terminal import render
 from gitmesh.trust.canonical import encode as canonical
 
 

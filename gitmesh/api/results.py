@@ -11,7 +11,7 @@ from gitmesh.core.model.mesh import Assignment, ProviderKind
 from gitmesh.core.model.plan_steps import Step
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.report import json as refusal_report
+from gitmesh.report.refusals import json as refusal_report
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -35,8 +35,8 @@ from gitmesh.app.status.query import read_status
 from gitmesh.app.workspace.arguments import assignment_target, require_assignment, validate_value
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, find_enclosing_mesh
-from gitmesh.report.overview import describe_cause
-from gitmesh.report.plan_markdown import as_markdown
+from gitmesh.assess.overview import describe_cause
+from gitmesh.report.plans.plan_markdown import as_markdown
 
 
 class Workspace:

@@ -14,9 +14,9 @@ from gitmesh.app.add.wiring import Connection
 from gitmesh.app.errors import UsageError
 from gitmesh.cli.output.prompts import read_secret_input
 from gitmesh.core.plan.mesh_plan import MeshPlan
-from gitmesh.report.plan import as_summary
-from gitmesh.report.safe import safe
+from gitmesh.report.plans.plan import as_summary
 from gitmesh.report.screen import PIPE
+from gitmesh.text.safe import safe
 from gitmesh.trust.secret import Secret
 
 

@@ -273,7 +273,7 @@ def deployed_revisions(ctx: click.Context, parameter: click.Parameter, incomplet
 @_completer
 def _history_commits(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
     from gitmesh.app.status.service_history import ServiceHistory
-    from gitmesh.report.history import SHORT_COMMIT
+    from gitmesh.assess.history import SHORT_COMMIT
 
     name = module_of(ctx.params.get("service") or ctx.args[0])
     history = ServiceHistory(ctx.params.get("repo") or Path(), f"refs/remotes/origin/{mesh.branch}", Record())

@@ -14,12 +14,12 @@ from gitmesh.composefile.common.ledger import Ledger
 from gitmesh.composefile.common.previous_import import entry_of, section
 from gitmesh.composefile.common.requirement_names import NameAllocator, choose_names
 from gitmesh.composefile.common.services import image_of
-from gitmesh.composefile.common.words import to_module_name
 from gitmesh.composefile.emit.module import ModuleDraft, emit_module
 from gitmesh.composefile.read.load import Project
 from gitmesh.composefile.secrets.classify import classify_secrets
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json, Mesh
+from gitmesh.credentials.words import to_module_name
 from gitmesh.images import facts_of
 from gitmesh.images.registry import Images
 

@@ -1,1 +1,1 @@
-"""Renders refusals, plans and status as terminal text, JSON, Markdown and forge annotations."""
+"""Renders refusals, plans and status as terminal text, JSON, Markdown and web pages. `assess` judges."""

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
+from gitmesh.assess.states import TONES
 from gitmesh.core.data.command_guard import GUARDED
-from gitmesh.report.safe import display_width, safe
-from gitmesh.report.states import TONES
+from gitmesh.text.safe import display_width, safe
 
 _ANSI_STYLES = {"good": 32, "bad": 31, "warn": 33, "busy": 36, "idle": 2}
 _GAP = "  "

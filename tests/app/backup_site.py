@@ -30,6 +30,7 @@ from gitmesh.app.remote.ssh import HostDownError
 from gitmesh.app.remote.waker import Waker
 from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.backups import backups_of
 from gitmesh.cli.main import cli
 from gitmesh.core.model.backup import DAY
 from gitmesh.fsops import RootDir
@@ -38,7 +39,6 @@ from gitmesh.host.backup.state import load_state, save_state
 from gitmesh.host.pull.backups.backup_worker import BackupWorker
 from gitmesh.host.pull.backups.mesh_backup import MeshBackup
 from gitmesh.host.pull.local_node import LocalNode
-from gitmesh.report.backups import backups_of
 from gitmesh.vault.local_reveal import value_in_use
 from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.in_process_git import in_process_git

@@ -20,7 +20,7 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
-from gitmesh.report.terminal import render
+from gitmesh.report.refusals.terminal import render
 from tests.cases.support import HERE, REFUSED, RESOLVED, mesh_files, record_of, refusals_of
 
 

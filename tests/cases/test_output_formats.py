@@ -9,9 +9,9 @@ import pytest
 
 from gitmesh.assets import asset
 from gitmesh.core.model.refusal import Refusal
-from gitmesh.report import github, markdown, sarif
-from gitmesh.report import json as as_json
-from gitmesh.report.terminal import render
+from gitmesh.report.refusals import github, markdown, sarif
+from gitmesh.report.refusals import json as as_json
+from gitmesh.report.refusals.terminal import render
 from tests.cases.support import HERE, REFUSED, refusals_of
 from tests.real import PROJECT
 

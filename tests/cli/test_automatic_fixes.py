@@ -16,7 +16,7 @@ from gitmesh.core.model.refusal import sort_refusals
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.document import read
-from gitmesh.report.json import refused_result
+from gitmesh.report.refusals.json import refused_result
 from tests.cases.support import HERE, REFUSED, mesh_files, record_of
 from tests.cli.commands.test_edits_after_rename import deploy
 from tests.cli.mesh_setup import apply_edit, gitmesh

@@ -19,7 +19,7 @@ from gitmesh.assets import ASSETS
 from gitmesh.cli.main import cli
 from gitmesh.core.model.frozen_text import has_command_for_node
 from gitmesh.explain.manual import CITATION, HelpTopic, topics
-from gitmesh.report import page
+from gitmesh.report.explain import page
 from tests.real import PROJECT
 
 SECTION = "without-open-ports"

@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from gitmesh.report.wording import MANY_NODES
+from gitmesh.text.wording import MANY_NODES
 from tests.cli.mesh_setup import gitmesh
 from tests.deploy.fleet import create_fleet
 

@@ -18,7 +18,6 @@ from gitmesh.composefile.analyse.docker_proxies import remove_docker_proxies
 from gitmesh.composefile.common.ledger import Disposition, Ledger
 from gitmesh.composefile.common.services import container_names
 from gitmesh.composefile.common.value import UNSET
-from gitmesh.composefile.common.words import to_module_name
 from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.emit.module import ModuleDraft
 from gitmesh.composefile.emit.module_yaml import format_document
@@ -27,6 +26,7 @@ from gitmesh.composefile.read.mount_kinds import CLOCK
 from gitmesh.composefile.reconcile.merge_edits import initial_files
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import Code, Refusal
+from gitmesh.credentials.words import to_module_name
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
 from tests.composefile.app_templates import write_template

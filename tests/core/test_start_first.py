@@ -13,7 +13,7 @@ from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.route import START_FIRST_PORTS
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from gitmesh.report.plan import as_json
+from gitmesh.report.plans.plan import as_json
 from tests.cases.support import mesh_files
 from tests.core.commit_sequence import MESH, declared, resolve_next
 from tests.core.resolve.support import BASE_CASE

@@ -12,7 +12,7 @@ from gitmesh.app.checks.plan import plan_checkout, plan_revisions
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.core.model import size_limits
-from gitmesh.report.plan import as_json
+from gitmesh.report.plans.plan import as_json
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.keys import AgeKey
 from tests.cli.commands.test_revocation_races import trust

@@ -13,11 +13,11 @@ from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.waiting import sync_rounds
 from gitmesh.app.waiting.await_service import await_service
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.overview import Overview
+from gitmesh.assess.replicas import Redundancy
+from gitmesh.assess.serving import Serving, serving_versions
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import node_of
-from gitmesh.report.overview import Overview
-from gitmesh.report.replicas import Redundancy
-from gitmesh.report.serving import Serving, serving_versions
 from tests.cli.mesh_setup import gitmesh
 from tests.deploy.operators import ADA, BOB, appoint_approvers, approve
 from tests.deploy.replicated_shop import LEAD, REPLICAS, running_shop

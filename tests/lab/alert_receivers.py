@@ -7,7 +7,7 @@ from typing import Any
 from urllib.parse import quote
 
 from gitmesh.app.status.alert_files import FOLDER, HISTORY, MEMORY
-from gitmesh.report.notices import NOTICE_TIMING
+from gitmesh.assess.notices import NOTICE_TIMING
 from tests.apps.mailpit import PASSWORD, USER, Mailpit
 from tests.lab.lab import Lab
 from tests.lab.network import MESH

@@ -19,11 +19,11 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from gitmesh.assess.notices import TEST_KEY
 from gitmesh.core.model.node_warning import BACKUP_LATE_SECONDS, MEMORY_WARN_SECONDS
 from gitmesh.host.backup.state import RUN
 from gitmesh.host.node.home import BACKUPS
 from gitmesh.host.pull.reporting.node_warnings import STATE_FILE
-from gitmesh.report.notices import TEST_KEY
 from tests.apps.grades import grading
 from tests.apps.wait import wait_until
 from tests.lab.alert_receivers import AlertReceivers

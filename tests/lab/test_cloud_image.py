@@ -218,7 +218,7 @@ def test_logs_and_exec_use_sudo(booted: Lab) -> None:
 def test_suggested_commands_run_as_root(booted: Lab) -> None:
     suggest = (
         "from gitmesh.app.remote.access import ssh_prefix_lookup\n"
-        "from gitmesh.report.ssh_commands import Hint, hint_with_ssh\n"
+        "from gitmesh.report.status.ssh_commands import Hint, hint_with_ssh\n"
         f"print(hint_with_ssh(Hint('true && id -un', '{SERVER}'), ssh_prefix_lookup(None)))"
     )
     command = in_clone(booted, shlex.join([sys.executable, "-c", suggest]))

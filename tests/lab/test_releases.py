@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from gitmesh.report.notices import TEST_KEY
+from gitmesh.assess.notices import TEST_KEY
 from tests.lab.alert_receivers import AlertReceivers
 from tests.lab.lab import Lab
 from tests.lab.notes_project import COMMANDS, build, create_project, module

@@ -1,10 +1,10 @@
 """The backup lines of `gitmesh status`."""
 
+from gitmesh.assess.status import MeshStatus, NodeStatus
 from gitmesh.core.model.backup import BackupReport, BackupStatus, Point
 from gitmesh.core.model.codec import decode, encode
 from gitmesh.core.model.condition import Condition, Reason
-from gitmesh.report.backups import backup_summary, point_table
-from gitmesh.report.status import MeshStatus, NodeStatus
+from gitmesh.report.status.backups import backup_summary, point_table
 
 CADDY, GITEA = "caddy@athens", "gitea@athens"
 POINTS = (Point(generation=1, time=60, id="5f2c09ab"),)

@@ -9,7 +9,7 @@ import pytest
 
 from gitmesh.assets import asset
 from gitmesh.core.model.refusal import At, Code, Refusal
-from gitmesh.report.edit_result import ACTIONS, edit_result_json
+from gitmesh.report.results.edit_result import ACTIONS, edit_result_json
 
 SCHEMA = jsonschema.Draft202012Validator(json.loads((asset("schemas") / "edited.json").read_text()))
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from gitmesh.core.model.refusal import NOWHERE, At, Code, Fix, Refusal, Span
-from gitmesh.report import github, markdown
-from gitmesh.report.terminal import render
+from gitmesh.report.refusals import github, markdown
+from gitmesh.report.refusals.terminal import render
 
 FILES = {"a.yaml": b"one: 1\ntwo: 2\n"}
 

@@ -10,8 +10,8 @@ import os
 
 import pytest
 
-from gitmesh.report import github, markdown, sarif
-from gitmesh.report import json as as_json
+from gitmesh.report.refusals import github, markdown, sarif
+from gitmesh.report.refusals import json as as_json
 from tests.cases.support import HERE as CASES
 from tests.cases.support import refusals_of
 from tests.real import PROJECT

@@ -10,7 +10,7 @@ import pytest
 from gitmesh.assets import asset
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import NOWHERE, At, Code, Fix, Refusal, RelatedPlace, Span
-from gitmesh.report import json as as_json
+from gitmesh.report.refusals import json as as_json
 
 COMMIT = "0123456789abcdef0123456789abcdef01234567"
 PLAIN = {"edits": [], "placeholders": {}, "cost": None}

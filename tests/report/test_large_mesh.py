@@ -4,6 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from benchmarks.synthetic import mesh_files
+from gitmesh.assess.overview import Overview
+from gitmesh.assess.status import APPLIED, WAITING, MeshStatus, NodeStatus
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import At, Code, Refusal
@@ -11,9 +13,9 @@ from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.risks import PlanRisk, RiskKind
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
-from gitmesh.report import plan, terminal
-from gitmesh.report.overview import Overview, as_json, render
-from gitmesh.report.status import APPLIED, WAITING, MeshStatus, NodeStatus
+from gitmesh.report.plans import plan
+from gitmesh.report.refusals import terminal
+from gitmesh.report.status.mesh import as_json, render
 
 ASSIGNMENTS = {f"n{number}": f"app{number % 80}@n{number}" for number in range(1000)}
 

@@ -10,8 +10,8 @@ from gitmesh.core.model.record import EMPTY
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
-from gitmesh.report.plan import as_json, as_summary, as_text, as_tree, outline
-from gitmesh.report.plan_markdown import as_markdown
+from gitmesh.report.plans.plan import as_json, as_summary, as_text, as_tree, outline
+from gitmesh.report.plans.plan_markdown import as_markdown
 from tests.core.plan.edited_mesh import APP, ASSIGNMENT, MESH, merged, plan_between, resolved
 
 WORD = "sunshine"

@@ -10,8 +10,8 @@ import pytest
 from gitmesh import explain
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import NOWHERE, At, Code, Fix, Refusal, RelatedPlace
-from gitmesh.report import sarif
-from gitmesh.report.json import refused_result
+from gitmesh.report.refusals import sarif
+from gitmesh.report.refusals.json import refused_result
 
 FILES = {"a b.yaml": "é: 1\ntwo: 2\n".encode(), "b.yaml": b"x: 1\n"}
 

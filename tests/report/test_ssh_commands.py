@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.assess.hint import Hint
 from gitmesh.core.data.command_guard import GUARDED, guarded_by
 from gitmesh.core.model.record import DataOrigin
 from gitmesh.fsops import RootDir
 from gitmesh.host.data.copy_hints import guarded, rsync
 from gitmesh.host.data.store import allow_commands
-from gitmesh.report.hint import Hint
-from gitmesh.report.ssh_commands import hint_with_ssh, with_ssh
+from gitmesh.report.status.ssh_commands import hint_with_ssh, with_ssh
 from tests.real import require
 
 pytestmark = pytest.mark.rule("G8")

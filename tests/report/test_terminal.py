@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gitmesh.core.model.refusal import NOWHERE, At, Code, Fix, Refusal, RelatedPlace, Span
-from gitmesh.report.locations import MAX_LINE_COLUMNS, locate_refusals
-from gitmesh.report.safe import display_width, safe
-from gitmesh.report.terminal import render
+from gitmesh.report.refusals.locations import MAX_LINE_COLUMNS, locate_refusals
+from gitmesh.report.refusals.terminal import render
+from gitmesh.text.safe import display_width, safe
 
 AMBIGUOUS = Refusal(
     Code.AMBIGUOUS_PROVIDER,

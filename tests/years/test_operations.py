@@ -14,10 +14,10 @@ import pytest
 
 from gitmesh import __version__
 from gitmesh.app.remove_node import lost_run
+from gitmesh.assess.from_format1 import _STATE_NAMES
 from gitmesh.core.declare import declarations
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull.steps import hold
-from gitmesh.report.from_format1 import _STATE_NAMES
 from tests.years.operated_mesh import VAULT
 from tests.years.operations import OPERATIONS, PREVIEW, STAGING, Operations, RefusalChangedError
 from tests.years.service_ledger import StoppedServiceRunsError, TwoWritersError, WrongStatusError
@@ -110,7 +110,7 @@ INJECTED_FAULTS = {
         ["makes_a_mistake node"], RefusalChangedError,
     ),
     "stopped-shown-as-applied": (
-        "gitmesh.report.from_format1._STATE_NAMES", dict.fromkeys(_STATE_NAMES, "applied"),
+        "gitmesh.assess.from_format1._STATE_NAMES", dict.fromkeys(_STATE_NAMES, "applied"),
         ["stops notes"], WrongStatusError,
     ),
 }  # fmt: skip

@@ -19,6 +19,7 @@ from gitmesh.app.remote.access import Route
 from gitmesh.app.upgrade import nodes as upgrade_nodes
 from gitmesh.app.waiting.await_deployment import Outcome
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.notices import NOTICE_TIMING, TEST_KEY
 from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES, formats_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import EMPTY
@@ -26,7 +27,6 @@ from gitmesh.deploy.audit import audit
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.host.adapters.base import RejectedError
 from gitmesh.repo.git.objects import read_files
-from gitmesh.report.notices import NOTICE_TIMING, TEST_KEY
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.document_bytes import read_slice
 from gitmesh.trust.envelope import DocumentKind, read_unverified

@@ -220,7 +220,7 @@ def _values_by_module() -> dict[str, dict[str, object]]:
         "repo/git/error_messages.py": {"folder": _DATA},
         "repo/git/run.py": {"memory": 2**20, "file": 2**20},
         "repo/git/shared_login.py": {"ssh": "/usr/local/bin/git-login -4"},
-        "report/ssh_commands.py": {"source": _DATA},
+        "report/status/ssh_commands.py": {"source": _DATA},
     }
 
 

@@ -27,6 +27,8 @@ from gitmesh.app.waiting.await_service import not_ready_error
 from gitmesh.app.waiting.sync_rounds import Goal, Round
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.assess.causes import Cause
+from gitmesh.assess.status import ALERTS
 from gitmesh.catalogue.bundled import module_path, named_release, origin_of
 from gitmesh.core.model.behind_proxy import EDGE_SEAT
 from gitmesh.core.model.condition import Reason
@@ -35,9 +37,7 @@ from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.host.runtimes.base import job_unit_name
 from gitmesh.host.runtimes.units import MeshOwner
-from gitmesh.report.causes import Cause
-from gitmesh.report.status import ALERTS
-from gitmesh.report.wording import join_with_and
+from gitmesh.text.wording import join_with_and
 from gitmesh.trust.secret import Secret
 
 _URL_SECRETS = ("webhook", "heartbeat")

@@ -46,7 +46,7 @@ from gitmesh.core.model.mesh import PRODUCTION, Module, Node, Requirement
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.core.model.route import FORWARD_AUTH, with_sign_in
 from gitmesh.core.resolve.seats import GUARDED_SEATS
-from gitmesh.report.terminal import render
+from gitmesh.report.refusals.terminal import render
 from gitmesh.trust.secret import Secret
 from gitmesh.trust.sops_rules import RULES
 

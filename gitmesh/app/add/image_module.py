@@ -16,7 +16,6 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.shipped import missing_contracts
 from gitmesh.catalogue.bundled import module_path, release_files
-from gitmesh.composefile.common.words import to_module_name
 from gitmesh.composefile.emit.module_yaml import UnwritableModuleError, format_document
 from gitmesh.composefile.emit.update_order import why_stop_first
 from gitmesh.core.model.declaration import START_FIRST
@@ -24,6 +23,7 @@ from gitmesh.core.model.format_keys import KeyGate, KeyScope
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_4, can_read
 from gitmesh.core.model.mesh import ANYBODY, Json
 from gitmesh.core.model.schedule import RELEASE
+from gitmesh.credentials.words import to_module_name
 from gitmesh.repo.load.http_shorthand import PORT, ROUTE
 from gitmesh.repo.yaml.document import read
 

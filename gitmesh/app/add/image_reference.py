@@ -8,8 +8,8 @@ from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.shipped import shipped_modules
 from gitmesh.catalogue.bundled_images import bundled_images
 from gitmesh.catalogue.listing import list_entries
-from gitmesh.composefile.common.words import to_module_name
 from gitmesh.core.model.image_versions import repository
+from gitmesh.credentials.words import to_module_name
 from gitmesh.images import facts_of
 from gitmesh.images.registry import full_image_name
 

@@ -23,10 +23,10 @@ from gitmesh.composefile.common.image_defaults import (
     startup_seconds,
 )
 from gitmesh.composefile.common.module_schema import schema_problem
-from gitmesh.composefile.common.words import is_cache, is_port
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.paths import is_at_or_below
+from gitmesh.credentials.words import is_cache, is_port
 from gitmesh.images import ImageFacts, facts_of, unmounted_paths
 from gitmesh.images.registry import RemoteImage
 

@@ -6,13 +6,13 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
+from gitmesh.assess.status import ALERTS
 from gitmesh.catalogue.listing import list_entries
 from gitmesh.core.model.hosted import BUNDLED_MODULE, administers_hosted_server
 from gitmesh.core.model.mesh import PRODUCTION, Mesh, ProviderKind
 from gitmesh.core.model.route import with_sign_in
 from gitmesh.core.resolve.candidates import candidates_of
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.report.status import ALERTS
 
 
 class Connection(Struct, frozen=True, kw_only=True):

@@ -7,13 +7,13 @@ from collections.abc import Mapping, Sequence
 from gitmesh.app.adopt.server import contract_of
 from gitmesh.app.errors import CommandError, UsageError, install_command
 from gitmesh.composefile.common.ledger import Disposition, Topic, plaintext_warning
-from gitmesh.composefile.common.words import to_module_name
 from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.emit.module_yaml import format_document
 from gitmesh.composefile.read.from_containers import project_from_containers
 from gitmesh.core.adopt.assignment import reserved_public_ports
 from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.model.mesh import Json, Mesh
+from gitmesh.credentials.words import to_module_name
 from gitmesh.images.registry import RegistryError, RemoteImage, full_image_name, inspect, why_unavailable
 
 DRAFT_PREFIX = "our-"

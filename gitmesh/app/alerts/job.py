@@ -32,9 +32,8 @@ from gitmesh.app.workspace.full_disk import (
     make_private,
     temporary_files_with_room,
 )
-from gitmesh.host.node.home import HOME
-from gitmesh.report import findings
-from gitmesh.report.incidents import (
+from gitmesh.assess import findings
+from gitmesh.assess.incidents import (
     SETTLING_SECONDS,
     UNWATCHED,
     AlertFinding,
@@ -42,9 +41,10 @@ from gitmesh.report.incidents import (
     open_incidents,
     track,
 )
-from gitmesh.report.notices import TEST_KEY, OpenProblems, problems_in
-from gitmesh.report.overview import Overview
-from gitmesh.report.watchlist import Watchlist, build_watchlist
+from gitmesh.assess.notices import TEST_KEY, OpenProblems, problems_in
+from gitmesh.assess.overview import Overview
+from gitmesh.assess.watchlist import Watchlist, build_watchlist
+from gitmesh.host.node.home import HOME
 
 GIT_SECONDS = 35.0
 """How long a run waits for git. The probes run meanwhile, which leaves time to send within the minute."""

@@ -20,11 +20,11 @@ from msgspec import Struct, field
 
 from gitmesh.app.alerts.background import in_background
 from gitmesh.app.nodes.site import request_page, tls_context
+from gitmesh.assess.findings import SiteFailure
+from gitmesh.assess.watchlist import WatchedSite, Watchlist
 from gitmesh.core.model.request_log import PROBE_AGENT
 from gitmesh.host.data.drivers.rsync import PORTS
 from gitmesh.host.node.port_probe import Reply, probe_ports
-from gitmesh.report.findings import SiteFailure
-from gitmesh.report.watchlist import WatchedSite, Watchlist
 
 NODE_PORTS = (22, 443, PORTS[-1])
 """A refusal also shows that the node is up. With ufw, gitmesh opens the last port to WireGuard peers."""

@@ -25,13 +25,13 @@ from gitmesh.app.waiting.sync_rounds import Goal, Round
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import has_uncommitted
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.backup import CREDENTIAL, BackupSettings
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.schedule import TIME_LIST_HINT, misread_time_list
 from gitmesh.host.backup.restic import storage_host
 from gitmesh.repo.yaml.edit import drop, put_in_block
-from gitmesh.report.status import MeshStatus
 from gitmesh.trust.sops_rules import RULES
 
 _STORAGE_KEYS = ("url", "host-key", "s3-region", "s3-lookup")

@@ -29,6 +29,7 @@ from gitmesh.app.names import matching_ids, only_match
 from gitmesh.app.remote import access
 from gitmesh.app.remote.ssh import check_login, gitmesh_words, root_command
 from gitmesh.app.status.mesh_status import collect_status
+from gitmesh.assess.backups import backups_of
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.ids import node_of
 from gitmesh.fsops import RootDir
@@ -44,8 +45,7 @@ from gitmesh.host.pull.backups.application_backup import ApplicationBackup
 from gitmesh.host.pull.backups.backup_worker import BackupWorker
 from gitmesh.host.pull.backups.removed_backup import RemovedBackup
 from gitmesh.host.pull.local_node import LocalNode
-from gitmesh.report.backups import backups_of
-from gitmesh.report.wording import in_utc
+from gitmesh.text.wording import in_utc
 
 _MAX_LINE = 1 << 16
 

@@ -17,6 +17,8 @@ from gitmesh.app.status.removed_backups import UNLISTED_HINT
 from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.bundled_jobs import gets_host_job_grant, gets_own_job_grant, own_job_note
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.assess.backups import RemovedApplication, backups_of, removed_applications
+from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import assignment_path, module_of, node_of
@@ -26,8 +28,6 @@ from gitmesh.core.resolve.final_points import removed_owner
 from gitmesh.core.resolve.grants import HOST_JOB
 from gitmesh.repo.git.log import content_before_deletion
 from gitmesh.repo.yaml.edit import add, drop, put
-from gitmesh.report.backups import RemovedApplication, backups_of, removed_applications
-from gitmesh.report.status import MeshStatus
 
 _PAST_REQUESTS = ("fresh", "moved", "from", "restore", "stopped")
 

@@ -6,9 +6,9 @@ from gitmesh.app.backup.run import no_backups_error
 from gitmesh.app.errors import UsageError
 from gitmesh.app.names import candidates_hint, matching_ids, only_match
 from gitmesh.app.status.removed_backups import UNLISTED_HINT, matching_removed
+from gitmesh.assess.backups import RemovedApplication, backups_of, removed_applications
+from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.backup import BackupStatus
-from gitmesh.report.backups import RemovedApplication, backups_of, removed_applications
-from gitmesh.report.status import MeshStatus
 
 
 def find_removed(status: MeshStatus, name: str) -> RemovedApplication | None:

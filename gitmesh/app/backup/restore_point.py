@@ -40,6 +40,7 @@ from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.waiting.await_restore import await_points, is_running, restore_phase
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.assess.status import MeshStatus
 from gitmesh.core.data.former_copies import possible_copies
 from gitmesh.core.data.orphans import is_trusted
 from gitmesh.core.data.receipts import pending_restore
@@ -52,8 +53,7 @@ from gitmesh.core.model.record import RecordedTransfer
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import TransferPhase, restore_id
 from gitmesh.core.resolve.upgrades import image_data_versions
-from gitmesh.report.status import MeshStatus
-from gitmesh.report.wording import in_utc
+from gitmesh.text.wording import in_utc
 
 
 class RestoreOptions(Struct, frozen=True, kw_only=True):

@@ -14,6 +14,8 @@ from gitmesh.app.remote import access
 from gitmesh.app.remote.access import Route
 from gitmesh.app.remote.ssh import gitmesh_words, run_showing_errors
 from gitmesh.app.remote.waker import START_NEW_PULL
+from gitmesh.assess.backups import backups_are_off
+from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.mesh import Json
 from gitmesh.fsops import RootDir
@@ -24,8 +26,7 @@ from gitmesh.host.node.programs import ContainerError, has_systemd, run
 from gitmesh.host.pull.backups.backup_worker import BackupWorker
 from gitmesh.host.pull.backups.removed_backup import RemovedBackup
 from gitmesh.host.pull.local_node import LocalNode
-from gitmesh.report.backups import backups_are_off, describe_progress
-from gitmesh.report.status import MeshStatus
+from gitmesh.report.status.backups import describe_progress
 
 
 def select_sets(name: str | None, known: Sequence[str]) -> list[str]:

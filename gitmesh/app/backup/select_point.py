@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 from gitmesh.app.errors import UsageError
 from gitmesh.core.model.backup import DAY, Point
-from gitmesh.report.wording import in_utc
+from gitmesh.text.wording import in_utc
 
 _POINT_ID = re.compile(r"[0-9a-f]{4,}")
 _COMPACT_DATE = re.compile(r"20\d\d[01]\d[0-3]\d")

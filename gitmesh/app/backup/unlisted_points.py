@@ -5,9 +5,9 @@ from __future__ import annotations
 from gitmesh.app.backup.reassign import RestoreSubject
 from gitmesh.app.edits.data_notes import lost_node_advice
 from gitmesh.app.errors import CommandError
+from gitmesh.assess.outcomes import node_running
+from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.ids import node_of
-from gitmesh.report.outcomes import node_running
-from gitmesh.report.status import MeshStatus
 
 
 def awaits_listing(subject: RestoreSubject, status: MeshStatus) -> bool:

@@ -16,11 +16,11 @@ from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
+from gitmesh.assess.backups import format_size
 from gitmesh.host.backup.dumps import spare_bytes
 from gitmesh.host.backup.saved_items import Contents, ItemKind, SavedItem
 from gitmesh.host.node.disks import has_free_space
-from gitmesh.report.backups import format_size
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 _BAD_NAME = {errno.EEXIST, errno.ENOTDIR, errno.ENAMETOOLONG, errno.EINVAL, errno.EILSEQ, errno.EPERM}
 """The errors for a name or link that the file system cannot hold, such as `A` beside `a` on macOS."""

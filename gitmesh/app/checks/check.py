@@ -17,7 +17,7 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.core.model.refusal import Refusal, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.size_estimate import may_be_oversized
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 
 class CheckedMesh(Struct, frozen=True):

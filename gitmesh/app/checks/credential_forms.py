@@ -11,7 +11,8 @@ from functools import lru_cache
 
 from msgspec import Struct
 
-from gitmesh.composefile.common.words import (
+from gitmesh.core.definition.written_values import REFERENCE
+from gitmesh.credentials.words import (
     BASIC_LOGIN,
     KEY_FILE,
     PUBLIC_KEY,
@@ -23,7 +24,6 @@ from gitmesh.composefile.common.words import (
     last_word,
     words,
 )
-from gitmesh.core.definition.written_values import REFERENCE
 
 _WINDOW = 1000
 """Several patterns take quadratic time, so longer lines are searched in overlapping parts."""
@@ -122,7 +122,7 @@ def _logins(line: str) -> Iterator[CredentialMatch]:
 
 def _embedded_credentials(line: str) -> Iterator[CredentialMatch]:
     """Yield the credentials in a line's options, settings and tokens."""
-    from gitmesh.composefile.secrets import patterns  # lazy: the patterns are slow to compile
+    from gitmesh.credentials import patterns  # lazy: the patterns are slow to compile
 
     for pattern in patterns.LOGINS:
         for found in pattern.finditer(line):

@@ -10,13 +10,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.checks.credential_forms import CredentialMatch, find_credentials, is_public_key
-from gitmesh.composefile.common.words import is_secret
 from gitmesh.core.definition.checker import module_refusal
 from gitmesh.core.definition.written_values import WrittenValue, declared_name, named_scalars, written_values
 from gitmesh.core.model.container_settings import setting_key
 from gitmesh.core.model.mesh import Json, Mesh, Module, TextPosition
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, relocate_refusal, sort_refusals
 from gitmesh.core.resolve.assignment_schema import is_handed, is_secret_parameter
+from gitmesh.credentials.words import is_secret
 
 AS_HANDED = "declare it in the module as `{module: secret, source: operator}`"
 _NAME = re.compile(r"(?:[a-z]{1,15}(?:[0-9]{1,3})?(?:[.@-]|\Z))*")

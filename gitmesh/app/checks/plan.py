@@ -23,7 +23,7 @@ from gitmesh.core.plan.stages import may_have_rollouts
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.git.approved_commit import approved_commit, default_base_revision, fetch_deployed
 from gitmesh.repo.git.run import query_git
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 _NOT_FETCHED = "; origin could not be fetched, so part of this plan may already be deployed: git fetch"
 

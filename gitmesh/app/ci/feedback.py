@@ -13,6 +13,7 @@ from gitmesh.app.ci.status_token import open_status_forge
 from gitmesh.app.keys.controller import run_deploy
 from gitmesh.app.log import warn
 from gitmesh.app.status.mesh_status import collect_node_statuses
+from gitmesh.assess.commit_status import CommitStatus, commit_status
 from gitmesh.deploy.publish import fetch_main
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.deploy.run import Controller, DeployResult
@@ -20,8 +21,7 @@ from gitmesh.deploy.standby import LeftToCiError
 from gitmesh.forge.base import Forge
 from gitmesh.forge.gitlab import GitLab
 from gitmesh.repo.git.run import RepoError
-from gitmesh.report.commit_status import CommitStatus, commit_status
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 CONTEXT = "gitmesh/deploy"
 

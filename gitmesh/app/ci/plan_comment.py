@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from gitmesh.forge.base import Forge
 from gitmesh.forge.gitlab import GitLab
-from gitmesh.report.markdown import MAX_COMMENT_CHARS
-from gitmesh.report.safe import safe
+from gitmesh.report.refusals.markdown import MAX_COMMENT_CHARS
+from gitmesh.text.safe import safe
 
 _MARKER = "<!-- gitmesh plan -->"
 _MAX_MERGE_REQUESTS = 20

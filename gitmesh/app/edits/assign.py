@@ -54,7 +54,7 @@ from gitmesh.core.resolve.public_names import default_names
 from gitmesh.core.resolve.replica_checks import private_server_warnings
 from gitmesh.core.resolve.replica_routes import replica_route_warnings
 from gitmesh.core.resolve.uniqueness import normalise_name
-from gitmesh.report.terminal import render
+from gitmesh.report.refusals.terminal import render
 
 
 class AssignOptions(Struct, frozen=True):

@@ -40,7 +40,7 @@ from gitmesh.repo.load.catalogues import FILE
 from gitmesh.repo.load.mesh_file import check_remote
 from gitmesh.repo.yaml import document
 from gitmesh.repo.yaml.edit import drop
-from gitmesh.report.vendor_result import VendorResult
+from gitmesh.report.results.vendor_result import VendorResult
 
 _NAME = re.compile(NAME)
 

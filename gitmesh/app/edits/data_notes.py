@@ -8,12 +8,12 @@ from msgspec.structs import replace
 
 from gitmesh.app.edits.save_edits import MeshEdit
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.assess.hint import lost_node_command
+from gitmesh.assess.what_if import is_restorable
 from gitmesh.core.data.removed_backups import has_backups
 from gitmesh.core.model.identity import make_identity
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.resolve.final_points import final_point_note
-from gitmesh.report.hint import lost_node_command
-from gitmesh.report.what_if import is_restorable
 
 
 def earlier_backup_notes(before: Checkout, id_: str) -> Iterator[str]:

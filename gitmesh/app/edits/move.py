@@ -15,6 +15,7 @@ from gitmesh.app.edits.save_edits import MeshEdit, changes_between, edit_errors
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean
 from gitmesh.app.workspace.arguments import check_node_exists, require_assignment, require_module
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.assess.hint import lost_node_command
 from gitmesh.core.data.orphans import is_trusted
 from gitmesh.core.data.requirements import is_fixed_secret, stateful_requirements
 from gitmesh.core.model.behind_proxy import EDGE_SEAT
@@ -26,7 +27,6 @@ from gitmesh.core.model.wording import closest_match, first_and_more
 from gitmesh.core.resolve.edge_certificates import certificate_providers
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
-from gitmesh.report.hint import lost_node_command
 
 
 def move_or_rename(checkout: Checkout, name: str, to: str) -> MeshEdit:

@@ -9,7 +9,7 @@ from gitmesh.app.edits.restore_request import request_history, saved_data
 from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.backup import Point
-from gitmesh.report.wording import in_utc
+from gitmesh.text.wording import in_utc
 
 FallbackConsent = Callable[[str, Point, Point | None], bool]
 """Whether an assignment may use a fallback point instead of its last consistent one."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.plan.public_changes import public_changes
-from gitmesh.report.plan_risks import describe_public_changes
+from gitmesh.report.plans.risks import describe_public_changes
 
 
 def public_change_notes(before: Checkout, after: Checkout) -> list[str]:

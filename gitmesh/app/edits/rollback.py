@@ -21,6 +21,9 @@ from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted
+from gitmesh.assess.outcomes import change_failure, node_running
+from gitmesh.assess.serving import Serving, serving_versions
+from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.image_overrides import effective_pins, image_owners, module_with_images
@@ -32,10 +35,7 @@ from gitmesh.core.model.replicas import all_copies
 from gitmesh.core.model.schedule import RELEASE
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
 from gitmesh.core.resolve.choose import follows_choose
-from gitmesh.report.outcomes import change_failure, node_running
-from gitmesh.report.serving import Serving, serving_versions
-from gitmesh.report.status import MeshStatus
-from gitmesh.report.wording import join_with_and
+from gitmesh.text.wording import join_with_and
 
 _MOVES = (Verb.MOVE_DATA, Verb.MOVE_DIRECTORY)
 _DATA_RISKS = (Verb.UPGRADE_DATA, Verb.BEGIN_EMPTY, Verb.DROP_VOLUME, Verb.CANCEL_TRANSFER)

@@ -12,14 +12,14 @@ from gitmesh.app.edits.rename_edits import rename_in_files
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
+from gitmesh.assess.outcomes import change_failure, node_running
+from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult, outcome_of_approval
 from gitmesh.repo.git.approved_commit import deployed_commits
 from gitmesh.repo.git.history import distinct_versions
 from gitmesh.repo.git.tree import NoSuchCommitError
-from gitmesh.report.outcomes import change_failure, node_running
-from gitmesh.report.status import MeshStatus
 
 ROLLBACK_TITLE, _TITLE_IN_0_4 = "Roll back ", "Rollback "
 """These prefixes of commit subjects are stored data: they mark a rollback, and survive a squash merge."""

@@ -35,7 +35,7 @@ from gitmesh.repo.git.log import is_unignored
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.earlier_names import without_duplicate_pins
 from gitmesh.repo.yaml.edit import UneditableError
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 Changes = Mapping[str, bytes | None]
 """The new content of each file by path. None removes the file."""
@@ -172,7 +172,7 @@ def _deduplicate_pins(checkout: Checkout, path: str, blob: bytes) -> bytes:
 
 
 def file_actions(checkout: Checkout, changes: Changes) -> list[tuple[str, str]]:
-    """Return (path, action) pairs, with actions from `report.edit_result.ACTIONS`."""
+    """Return (path, action) pairs, with actions from `report.results.edit_result.ACTIONS`."""
     return [(path, _file_action(checkout.files.get(path), blob)) for path, blob in changes.items()]
 
 

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError
 from gitmesh.app.forge_setup.node_progress import NodeProgress
 from gitmesh.app.waiting.sync_rounds import Goal, Round
+from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.condition import MAIN, Reason, Severity
 from gitmesh.core.model.ids import node_of
-from gitmesh.report.status import MeshStatus
 from gitmesh.trust.errors import VerificationError
 
 

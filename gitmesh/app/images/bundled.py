@@ -45,7 +45,7 @@ from gitmesh.images.registry import Images
 from gitmesh.images.update import ImageLine, architecture_mismatch, image_lines, pin_image
 from gitmesh.repo.load.catalogues import digest
 from gitmesh.repo.yaml.document import read
-from gitmesh.report.vendor_result import VendorResult
+from gitmesh.report.results.vendor_result import VendorResult
 
 
 class PinnedFiles(Struct, frozen=True):

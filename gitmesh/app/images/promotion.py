@@ -12,14 +12,14 @@ from gitmesh.app.log import warn
 from gitmesh.app.status.mesh_status import PublishedMesh, fetch_with_reports
 from gitmesh.app.workspace.arguments import require_assignment, require_module
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.assess.report_summary import read_report
+from gitmesh.assess.serving import Serving, serving_version
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import repository, tag_of
 from gitmesh.core.model.mesh import Assignment
 from gitmesh.images.update import ImageLine, copy_image
-from gitmesh.report.report_summary import read_report
-from gitmesh.report.safe import safe
-from gitmesh.report.serving import Serving, serving_version
+from gitmesh.text.safe import safe
 from gitmesh.trust.canonical import digest
 from gitmesh.trust.declaration_bytes import read_declaration_index
 from gitmesh.trust.documents import Report

@@ -19,8 +19,8 @@ from gitmesh.repo.git.log import Commit, commits, is_ancestor
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
-from gitmesh.report.plan import as_text
-from gitmesh.report.safe import safe
+from gitmesh.report.plans.plan import as_text
+from gitmesh.text.safe import safe
 from gitmesh.trust.documents import Root
 from gitmesh.trust.people import People, personal_keys
 from gitmesh.trust.root import open_root

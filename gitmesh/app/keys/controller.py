@@ -13,6 +13,7 @@ from gitmesh.app.keys.approvals import invalid_deploy_error
 from gitmesh.app.log import announce_lock_wait, warn
 from gitmesh.app.workspace.checkout import find_enclosing_mesh
 from gitmesh.app.workspace.origin import operator_access
+from gitmesh.assess.rollouts import RolloutProgress, rollout_progress
 from gitmesh.deploy.clock import is_clock_sync_pending
 from gitmesh.deploy.run import ClockNotSetError, Controller, DeployResult
 from gitmesh.deploy.standby import ROLE_VARIABLE, STANDBY, LeftToCiError
@@ -24,8 +25,7 @@ from gitmesh.host.node.installation import (
     read_installation,
 )
 from gitmesh.repo.git.transport import PushRaceError
-from gitmesh.report.rollouts import RolloutProgress, rollout_progress
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import SigningKey, read_key
 

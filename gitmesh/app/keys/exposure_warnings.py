@@ -20,7 +20,7 @@ from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.remote_state import RemoteState
 from gitmesh.deploy.secret_history import DeployHistory, SecretHistory
 from gitmesh.repo.git.transport import RepoError
-from gitmesh.report.wording import join_with_and
+from gitmesh.text.wording import join_with_and
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.people import People, canonical_key, display_key, removed_person_keys
 

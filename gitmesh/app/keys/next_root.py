@@ -19,7 +19,7 @@ from gitmesh.app.workspace.origin import fetch_origin_state
 from gitmesh.core.model.refusal import Code
 from gitmesh.deploy.blockers import SET_VAULT_COMMAND, describe_lost_vault
 from gitmesh.repo.git.transport import RepoError
-from gitmesh.report.wording import day_of
+from gitmesh.text.wording import day_of
 from gitmesh.trust.documents import DeployerRole, Role, Root, VaultRole
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import Signer

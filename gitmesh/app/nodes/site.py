@@ -23,7 +23,7 @@ from gitmesh.core.model.replicas import assignment_nodes
 from gitmesh.core.resolve.data_copies import ADMIN
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.uniqueness import normalise_name
-from gitmesh.report.wording import join_with_and
+from gitmesh.text.wording import join_with_and
 from gitmesh.trust.secret import Secret
 
 _TIMEOUT_SECONDS = 10

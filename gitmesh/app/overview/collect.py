@@ -15,6 +15,8 @@ from gitmesh.app.status.mesh_status import PublishedMesh, fetch_with_reports, st
 from gitmesh.app.status.pinned_tags import with_pinned_tags
 from gitmesh.app.status.query import status_errors
 from gitmesh.app.workspace.origin import open_origin
+from gitmesh.assess.history import HistoryEntry
+from gitmesh.assess.overview import Overview
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
@@ -29,8 +31,6 @@ from gitmesh.repo.git.objects import read_files
 from gitmesh.repo.git.transport import RepoError, fetch
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
-from gitmesh.report.history import HistoryEntry
-from gitmesh.report.overview import Overview
 from gitmesh.report.web.model import DeployedChange, MeshSnapshot
 from gitmesh.trust.documents import WHOLE_REF
 from gitmesh.trust.errors import VerificationError

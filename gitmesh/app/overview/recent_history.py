@@ -16,9 +16,9 @@ from msgspec.structs import replace
 
 from gitmesh import __version__, fsops
 from gitmesh.app.status.service_history import ServiceHistory
+from gitmesh.assess.history import HistoryEntry
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.record import Record
-from gitmesh.report.history import HistoryEntry
 from gitmesh.report.web.model import MAX_HISTORY
 
 

@@ -18,9 +18,9 @@ from urllib.parse import unquote
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.overview.write import write_site
-from gitmesh.report.safe import safe
 from gitmesh.report.web.model import MeshSnapshot
 from gitmesh.report.web.pages import SiteRenderer
+from gitmesh.text.safe import safe
 
 _LOOPBACK_HOST = re.compile(r"(localhost|127\.0\.0\.1|\[::1\])(:\d+)?", re.IGNORECASE)
 """Any other name may belong to a website that points it at loopback. An SSH tunnel may change the port."""

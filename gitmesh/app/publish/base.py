@@ -15,7 +15,7 @@ from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
 from gitmesh.app.workspace.operator_clone import FETCHED_MOVED_REF, OperatorClone
 from gitmesh.app.workspace.origin import moved_origin_error
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 
 class Base(Struct, frozen=True):

@@ -19,7 +19,7 @@ from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.preview import PREVIEW_PURGE_PREFIX
 from gitmesh.repo.git.tree import open_tree, unadded_files
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 _SERVICE_FOLDERS = (
     "assignments/",

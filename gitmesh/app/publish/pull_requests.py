@@ -138,8 +138,8 @@ def _was_squashed(change: CommittedChange) -> bool:
 def _plan_body(folder: Path, branch: str) -> str:
     """Return a pushed branch's plan or refusals as Markdown. It names the commit, since more may follow."""
     from gitmesh.app.checks.plan import UnresolvedCommitError, plan_checkout
-    from gitmesh.report import markdown
-    from gitmesh.report.plan_markdown import as_markdown
+    from gitmesh.report.plans.plan_markdown import as_markdown
+    from gitmesh.report.refusals import markdown
 
     # A single-branch clone does not track the branches that it pushes.
     tip = git_output(folder, "rev-parse", "--verify", f"refs/remotes/origin/{branch}") or branch

@@ -27,7 +27,7 @@ from gitmesh.host.backup.mesh_repository import (
 from gitmesh.host.backup.points import list_points, repository_of
 from gitmesh.host.backup.restic import LONG_SECONDS, BackupCause, BackupError, BackupStorage, Repository
 from gitmesh.repo.git.run import RepoError
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 from gitmesh.trust.documents import Backup
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.secret import Secret

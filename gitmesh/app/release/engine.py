@@ -25,7 +25,7 @@ from gitmesh.app.release.source import BuildSource
 from gitmesh.core.model.declaration import registry_of
 from gitmesh.images.registry import RemoteImage, describe_image
 from gitmesh.images.update import image_architecture
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 from gitmesh.trust.secret import Secret
 
 ENGINES = ("docker", "podman")

@@ -20,7 +20,7 @@ from gitmesh.core.model.mesh import Registry
 from gitmesh.forge.client import ForgeError
 from gitmesh.forge.connect import open_forge
 from gitmesh.images.registry import RegistryError, tags
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 _PROPOSED, _CLOSED = "proposed-", "closed-"
 

@@ -53,7 +53,7 @@ from gitmesh.core.model.mesh import Assignment, Node, Registry
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.images.registry import why_unavailable
 from gitmesh.images.update import ImageLine, set_image
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 from gitmesh.trust.secret import Secret
 
 _REGISTRY = "registry"

@@ -11,7 +11,7 @@ from gitmesh.app.errors import UsageError
 from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import find_enclosing_mesh, find_mesh_folder
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 _DOCKERFILES = ("Dockerfile", "Containerfile")
 _HASH_LENGTH = 8

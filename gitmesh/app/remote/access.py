@@ -283,7 +283,7 @@ def ssh_settings(host: str) -> dict[str, str]:
 def ssh_prefix_lookup(repo: Path | None) -> Callable[[str], str]:
     """Return a cached function that maps a node to the prefix for running a command there as root."""
     from gitmesh.app.workspace.checkout import open_mesh
-    from gitmesh.report.ssh_commands import SUDO_SHELL
+    from gitmesh.report.status.ssh_commands import SUDO_SHELL
 
     clone = cache(lambda: open_mesh(repo) if repo or in_a_clone() else None)
 

@@ -28,6 +28,7 @@ from gitmesh.app.roles.old_nodes import is_gone
 from gitmesh.app.status.mesh_status import PublishedMesh
 from gitmesh.app.status.removed_backups import restore_remarks, unsaved_on_node
 from gitmesh.app.status.saved_orphans import resource_names
+from gitmesh.assess.status import format_age
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.hosted import is_hosted_by
@@ -35,9 +36,8 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.transfer import Storage
 from gitmesh.core.plan.public_changes import public_changes
-from gitmesh.report.plan_risks import describe_public_changes
-from gitmesh.report.status import format_age
-from gitmesh.report.wording import in_utc
+from gitmesh.report.plans.risks import describe_public_changes
+from gitmesh.text.wording import in_utc
 from gitmesh.trust.documents import Report, RunState
 
 

@@ -32,7 +32,7 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.replicas import copies
 from gitmesh.core.model.transfer import Storage
 from gitmesh.core.resolve.backups import dumped_requirements
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 _RECOVERY_GUIDE = "`gitmesh help disaster-recovery`"
 LOST_NODE_GUIDE = "`gitmesh help disaster-recovery remove-a-lost-node`"

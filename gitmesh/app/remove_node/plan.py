@@ -22,6 +22,7 @@ from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.roles.seats import CONTROLLER, GIT, find_holder
 from gitmesh.app.status.removed_backups import restore_remarks, unsaved_on_node
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.assess.hint import lost_node_command
 from gitmesh.core.declare.relay_spec import ssh_relays
 from gitmesh.core.model.behind_proxy import EDGE_SEAT
 from gitmesh.core.model.ids import module_of, node_of
@@ -31,8 +32,7 @@ from gitmesh.core.model.transfer import Storage
 from gitmesh.core.plan.public_changes import public_changes
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.host.data.drivers.rsync import GROUP_PORTS, PORTS
-from gitmesh.report.hint import lost_node_command
-from gitmesh.report.plan_risks import describe_public_changes
+from gitmesh.report.plans.risks import describe_public_changes
 from gitmesh.trust.documents import FRESH_REF
 
 

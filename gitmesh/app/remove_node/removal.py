@@ -20,13 +20,13 @@ from gitmesh.app.roles.seats import CONTROLLER, GIT, VAULT, find_holder, take_se
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
+from gitmesh.assess.hint import lost_node_command, revoke_lost_command
 from gitmesh.core.model.format_versions import V0_4, can_read
 from gitmesh.core.model.ids import assignment_path, module_of
 from gitmesh.core.model.mesh import Assignment, Node
 from gitmesh.core.model.replicas import lead_of
 from gitmesh.core.resolve.backups import is_dumped
 from gitmesh.core.resolve.edge_certificates import certificate_providers
-from gitmesh.report.hint import lost_node_command, revoke_lost_command
 
 _ROLES = (GIT, CONTROLLER, VAULT)
 

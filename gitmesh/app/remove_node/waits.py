@@ -20,13 +20,13 @@ from gitmesh.app.waiting.await_restore import is_running
 from gitmesh.app.waiting.sync_rounds import Goal, Round
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.assess.causes import Cause
+from gitmesh.assess.overview import describe_cause
 from gitmesh.core.data.confirmations import former_lead_facts
 from gitmesh.core.data.handover import OUTCOMES
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.core.model.replicas import copies
-from gitmesh.report.causes import Cause
-from gitmesh.report.overview import describe_cause
 from gitmesh.trust.documents import MOVED_REF
 
 _PATIENCE_SECONDS = 150

@@ -21,7 +21,7 @@ from gitmesh.host.node.installation import NODE_FILE, Installation, NotEnrolledE
 from gitmesh.host.node.state import StateStore
 from gitmesh.repo.git.objects import read_files
 from gitmesh.repo.git.transport import fetch, init_bare, without_credentials
-from gitmesh.report.wording import in_utc
+from gitmesh.text.wording import in_utc
 from gitmesh.trust.counters import Counters
 from gitmesh.trust.document_bytes import read_slice
 from gitmesh.trust.documents import FRESH_REF, Root, VaultRole

@@ -25,7 +25,7 @@ from gitmesh.app.remote.ssh import (
     root_command,
     run_as_root,
 )
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 _NodeLine = tuple[str, str]
 

@@ -14,9 +14,9 @@ from gitmesh.app.status.mesh_status import open_readable, status_if_readable
 from gitmesh.app.status.service_history import ServiceHistory
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import git_output
+from gitmesh.assess.history import HistoryEntry, with_outcomes
 from gitmesh.core.model.replicas import lead_of
 from gitmesh.repo.git.approved_commit import approved_commit
-from gitmesh.report.history import HistoryEntry, with_outcomes
 
 
 class HistoryPage(Struct, frozen=True):

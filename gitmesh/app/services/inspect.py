@@ -18,7 +18,7 @@ from gitmesh.app.remote.access import local_assignment, node_errors, require_run
 from gitmesh.app.signals import interrupt_only_once
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.core.model.replicas import all_copies
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 if TYPE_CHECKING:
     from gitmesh.core.model.mesh import Json

@@ -16,7 +16,7 @@ from typing import Any
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.services.log_query import LogQuery, missing_journal_errors
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 Entry = Mapping[str, Any]
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")

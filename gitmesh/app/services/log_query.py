@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 DEFAULT_COUNT = 100
 _DURATION = re.compile(r"(\d+ ?[a-z]+ ?)+")

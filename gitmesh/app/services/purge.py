@@ -17,8 +17,8 @@ from gitmesh.core.model.backup import backup_purge_id
 from gitmesh.core.model.frozen_text import is_unrecorded_resource
 from gitmesh.core.model.record import EMPTY, Orphan, Record
 from gitmesh.repo.git.run import RepoError
-from gitmesh.report.safe import safe
-from gitmesh.report.wording import in_utc
+from gitmesh.text.safe import safe
+from gitmesh.text.wording import in_utc
 from gitmesh.trust.errors import VerificationError
 
 

@@ -23,7 +23,7 @@ from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.live_usage import NodeUsage, UsageFailure
 from gitmesh.core.model.mesh import PRODUCTION
 from gitmesh.core.model.replicas import all_copies
-from gitmesh.report.top import known_names, only_about
+from gitmesh.report.status.top import known_names, only_about
 
 if TYPE_CHECKING:
     from gitmesh.app.status.mesh_status import PublishedMesh

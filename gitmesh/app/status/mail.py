@@ -13,8 +13,8 @@ from email.utils import formatdate, make_msgid
 from msgspec import Struct
 
 from gitmesh.app.status.webhook import TIMEOUT_SECONDS, UNTRUSTED_FIX, DeliveryFailure, trusting
+from gitmesh.assess.notices import mail_text
 from gitmesh.core.model.notices import DueNotices
-from gitmesh.report.notices import mail_text
 from gitmesh.trust.secret import Secret
 
 

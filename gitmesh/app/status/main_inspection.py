@@ -20,7 +20,7 @@ from gitmesh.deploy.content import SIGNED_PATHS, build_deploy_files
 from gitmesh.deploy.irreversible import unverified_slice
 from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.repo.git.log import commits
-from gitmesh.report.wording import pluralize
+from gitmesh.text.wording import pluralize
 from gitmesh.trust.verify import Head
 
 _HANDOVER_SECONDS = 60

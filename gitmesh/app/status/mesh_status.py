@@ -28,6 +28,23 @@ from gitmesh.app.workspace.local_git import (
     remote_branch_files,
 )
 from gitmesh.app.workspace.origin import moved_origin_error, open_origin, operator_access
+from gitmesh.assess.expiry import Expiry, first_expired, stages_within
+from gitmesh.assess.from_format1 import describe_wait
+from gitmesh.assess.hint import drop_replica_command, lost_node_command
+from gitmesh.assess.missing_data import with_restore_advice
+from gitmesh.assess.newer_images import with_findings
+from gitmesh.assess.report_summary import (
+    active_pause,
+    pause_condition,
+    read_report,
+    with_neighbour_reports,
+    with_provider_reports,
+)
+from gitmesh.assess.rollouts import RolloutProgress, rollout_progress
+from gitmesh.assess.rotations import awaits_resume, rotation_condition, running_rotations
+from gitmesh.assess.service_facts import service_facts
+from gitmesh.assess.status import FAILED, RETIRED, REVOKED, UNKNOWN, MeshStatus, NodeStatus, RotationProgress
+from gitmesh.assess.uses import replicated_copies, uses_of
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.declaration import Declaration
@@ -44,25 +61,8 @@ from gitmesh.repo.git.approved_commit import approved_commit
 from gitmesh.repo.git.objects import CommitReader, MalformedCommitError, commit_reader
 from gitmesh.repo.git.run import Access, RemoteError, RepoError
 from gitmesh.repo.git.transport import fetch, is_shallow, without_credentials
-from gitmesh.report.expiry import Expiry, first_expired, stages_within
-from gitmesh.report.from_format1 import describe_wait
-from gitmesh.report.hint import drop_replica_command, lost_node_command
-from gitmesh.report.missing_data import with_restore_advice
-from gitmesh.report.newer_images import with_findings
-from gitmesh.report.report_summary import (
-    active_pause,
-    pause_condition,
-    read_report,
-    with_neighbour_reports,
-    with_provider_reports,
-)
-from gitmesh.report.rollouts import RolloutProgress, rollout_progress
-from gitmesh.report.rotations import awaits_resume, rotation_condition, running_rotations
-from gitmesh.report.safe import safe
-from gitmesh.report.service_facts import service_facts
-from gitmesh.report.status import FAILED, RETIRED, REVOKED, UNKNOWN, MeshStatus, NodeStatus, RotationProgress
-from gitmesh.report.uses import replicated_copies, uses_of
-from gitmesh.report.wording import join_with_and, short_time
+from gitmesh.text.safe import safe
+from gitmesh.text.wording import join_with_and, short_time
 from gitmesh.trust.applied import is_applied
 from gitmesh.trust.canonical import digest
 from gitmesh.trust.counters import Counters
@@ -631,7 +631,7 @@ def _unreported_status(
 
 def _revoked_status(name: str, assignments: Sequence[str], known: Node | None, record: Record) -> NodeStatus:
     """Return a revoked node's status, ignoring its reports."""
-    from gitmesh.report.what_if import is_restorable  # most meshes have no revoked node
+    from gitmesh.assess.what_if import is_restorable  # most meshes have no revoked node
 
     successor = known.successor if known and not known.enrol and is_restorable(name, record) else None
     removal = lost_node_command(name, successor) if successor else ""

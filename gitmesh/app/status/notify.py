@@ -15,11 +15,11 @@ from msgspec import Struct, field
 from gitmesh.app.errors import CommandError
 from gitmesh.app.status.webhook import DeliveryFailure, post_webhook, request_url
 from gitmesh.app.workspace.full_disk import UNWRITABLE_ERRNOS, StateFile
+from gitmesh.assess.notices import NOTICE_TIMING, OpenProblems, chat_payload, notices_json
 from gitmesh.core.model import codec
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.notices import DueNotices, NoticeHistory, due_notices
-from gitmesh.report.notices import NOTICE_TIMING, OpenProblems, chat_payload, notices_json
-from gitmesh.report.wording import in_utc
+from gitmesh.text.wording import in_utc
 from gitmesh.trust.secret import Secret
 
 _FIRST_RETRY_SECONDS = 30

@@ -12,12 +12,12 @@ from msgspec.structs import replace
 from gitmesh.app.checks.edited_tags import TagHistory
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_versions import confirmation_key
 from gitmesh.repo.git.approved_commit import fetch_deployed
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.run import RepoError
-from gitmesh.report.status import MeshStatus
 
 _MAIN = "refs/remotes/origin/main"
 

@@ -17,6 +17,9 @@ from gitmesh.app.status.mesh_status import collect_status, open_readable
 from gitmesh.app.status.pinned_tags import with_pinned_tags
 from gitmesh.app.status.superseded_images import with_superseded_images
 from gitmesh.app.workspace.checkout import Checkout, find_mesh_folder, open_mesh, open_settings
+from gitmesh.assess.expiry import first_expired
+from gitmesh.assess.overview import Overview
+from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.condition import MAIN
 from gitmesh.core.model.ids import module_of
 from gitmesh.repo.git.approved_commit import fetch_deployed
@@ -24,13 +27,10 @@ from gitmesh.repo.git.run import RemoteError
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.repo.load.mesh_file import notify_of
 from gitmesh.repo.yaml.document import read
-from gitmesh.report.expiry import first_expired
-from gitmesh.report.overview import Overview
-from gitmesh.report.status import MeshStatus
 from gitmesh.trust.errors import VerificationError, VerificationReason
 
 if TYPE_CHECKING:
-    from gitmesh.report.notices import OpenProblems
+    from gitmesh.assess.notices import OpenProblems
 
 
 class StaleError(CommandError):
@@ -152,7 +152,7 @@ def _open_problems(clone: Path, overview: Overview | CommandError, history: Path
     import socket
 
     from gitmesh.app.workspace.full_disk import disk_problem, memory_folder_for, temporary_files_with_room
-    from gitmesh.report.notices import problems_in, status_unavailable
+    from gitmesh.assess.notices import problems_in, status_unavailable
 
     is_read = isinstance(overview, Overview)
     seen = problems_in(overview) if isinstance(overview, Overview) else status_unavailable(overview.message)

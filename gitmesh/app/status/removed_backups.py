@@ -10,6 +10,8 @@ from gitmesh.app.names import matching_ids
 from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.status.saved_orphans import saved_orphans
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.assess.backups import RemovedApplication, removed_applications
+from gitmesh.assess.status import MeshStatus
 from gitmesh.core.data.orphans import describe_orphan
 from gitmesh.core.data.receipts import may_be_replaced_by_restore
 from gitmesh.core.data.requirements import has_content
@@ -17,10 +19,8 @@ from gitmesh.core.data.unassigned import is_latest
 from gitmesh.core.model.record import Resource
 from gitmesh.core.resolve.final_points import is_backed_up, removed_owner
 from gitmesh.repo.git.run import RepoError
-from gitmesh.report.backups import RemovedApplication, removed_applications
-from gitmesh.report.safe import safe
-from gitmesh.report.status import MeshStatus
-from gitmesh.report.wording import in_utc
+from gitmesh.text.safe import safe
+from gitmesh.text.wording import in_utc
 from gitmesh.trust.errors import VerificationError
 
 UNLISTED_HINT = (

@@ -6,12 +6,12 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from gitmesh.assess.backups import RemovedApplication, removed_applications
+from gitmesh.assess.status import MeshStatus
 from gitmesh.core.data.unassigned import is_latest
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.final_points import is_backed_up, removed_owner
-from gitmesh.report.backups import RemovedApplication, removed_applications
-from gitmesh.report.status import MeshStatus
 
 
 def saved_orphans(removed: Iterable[RemovedApplication], mesh: Mesh, record: Record) -> dict[str, str]:

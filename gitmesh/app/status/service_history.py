@@ -16,13 +16,13 @@ import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from gitmesh.assess.history import CommitSummary, HistoryEntry, HistoryEvent
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.service_outcomes import is_own_file
 from gitmesh.repo.git.approved_commit import PastApproval, past_approvals
 from gitmesh.repo.git.history import changed_paths, files_at
 from gitmesh.repo.git.log import Commit, commits
-from gitmesh.report.history import CommitSummary, HistoryEntry, HistoryEvent
 
 _MAX_COMMITS = 20
 """The commits that one entry lists."""

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.status import MeshStatus
 from gitmesh.catalogue.superseded import ServiceImages, superseded_images
 from gitmesh.core.model.ids import module_of
 from gitmesh.repo.git.run import RepoError
 from gitmesh.repo.git.tree import open_working_tree
-from gitmesh.report.status import MeshStatus
 
 
 def with_superseded_images(status: MeshStatus, folder: Path) -> MeshStatus:

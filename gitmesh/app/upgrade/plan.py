@@ -32,7 +32,7 @@ from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.grants import HOST_JOB, host_jobs, lacking_host_job_grant
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import add, put
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 COMMIT_TITLE = f"Upgrade gitmesh to {__version__}"
 _CENTRAL_SEATS = ("mesh-vault", "mesh-git", "mesh-controller")

@@ -22,7 +22,7 @@ from gitmesh.app.waiting.sync import sync_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.format_versions import FORMAT_RELEASES
 from gitmesh.core.model.ids import node_of
-from gitmesh.report.wording import join_with_and
+from gitmesh.text.wording import join_with_and
 
 
 class UpgradeOutcome(StrEnum):

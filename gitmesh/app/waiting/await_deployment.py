@@ -15,13 +15,14 @@ from msgspec.structs import replace
 from gitmesh.app.remote.access import ssh_prefix_lookup
 from gitmesh.app.waiting.sync_rounds import Goal, Round, is_deployed, sync_rounds
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.assess.causes import fold_causes, subject_node
+from gitmesh.assess.overview import Overview, describe_cause
+from gitmesh.assess.serving import serving_lines
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
 from gitmesh.core.model.ids import node_of
-from gitmesh.report.causes import fold_causes, subject_node
-from gitmesh.report.overview import Overview, describe_cause, render
-from gitmesh.report.safe import safe
 from gitmesh.report.screen import PIPE, Screen
-from gitmesh.report.serving import serving_lines
+from gitmesh.report.status.mesh import render
+from gitmesh.text.safe import safe
 
 _NOT_PULLED = (Reason.AWAITS_PULL, Reason.NODE_UNREPORTED)
 

@@ -9,14 +9,14 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.waiting.await_deployment import Outcome, WaitResult, await_deployment
 from gitmesh.app.waiting.sync_rounds import Goal, Round
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.assess.backups import backups_of
+from gitmesh.assess.causes import Cause
+from gitmesh.assess.overview import Overview
+from gitmesh.assess.status import AT_GOAL, MeshStatus
 from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Reason
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.transfer import TransferPhase, restore_id
-from gitmesh.report.backups import backups_of
-from gitmesh.report.causes import Cause
-from gitmesh.report.overview import Overview
-from gitmesh.report.status import AT_GOAL, MeshStatus
 
 _PATIENCE_SECONDS = 150
 """How long a failure may last. Nodes report the lost data as a failure until all of them have pulled."""

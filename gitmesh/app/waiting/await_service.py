@@ -11,14 +11,14 @@ from gitmesh.app.nodes.site import Site, SiteProbe
 from gitmesh.app.waiting.await_deployment import Outcome, await_deployment
 from gitmesh.app.waiting.sync_rounds import Goal, Round
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.assess.causes import Cause
+from gitmesh.assess.overview import describe_cause, suggested_commands
+from gitmesh.assess.serving import Serving, serving_version
+from gitmesh.assess.status import APPLIED, NodeStatus
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.replicas import assignment_nodes
-from gitmesh.report.causes import Cause
-from gitmesh.report.overview import describe_cause, suggested_commands
-from gitmesh.report.safe import safe
-from gitmesh.report.serving import Serving, serving_version
-from gitmesh.report.status import APPLIED, NodeStatus
+from gitmesh.text.safe import safe
 
 _DELAYS_ANY = (Reason.AWAITS_PULL, Reason.AWAITS_ROLLOUT, Reason.EXPIRED)
 """Reasons that can delay a service without naming it."""

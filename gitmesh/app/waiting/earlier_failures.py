@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from gitmesh.assess.causes import Cause
+from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.frozen_text import parse_failed_job
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.schedule import EVENTS
-from gitmesh.report.causes import Cause
-from gitmesh.report.status import MeshStatus
 
 _OF_MACHINE = (Reason.DISK_FULL, Reason.FIREWALL_DROPS, Reason.IPV6_UNAVAILABLE, Reason.NAMES_UNRESOLVED)
 _CLOCK_SECONDS = 5

@@ -20,12 +20,12 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted, last_seen_commit
 from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
 from gitmesh.app.workspace.origin import fetch_origin_state
+from gitmesh.assess.overview import Overview
+from gitmesh.assess.status import APPLIED, MeshStatus
 from gitmesh.core.model.condition import MAIN
 from gitmesh.core.model.ids import module_of
 from gitmesh.repo.git.run import RepoError
-from gitmesh.report.overview import Overview
-from gitmesh.report.safe import safe
-from gitmesh.report.status import APPLIED, MeshStatus
+from gitmesh.text.safe import safe
 
 _PARALLEL_REQUESTS = 16
 

@@ -16,14 +16,14 @@ from gitmesh.app.waiting.after_push import EARLY_PULL, follow_hook
 from gitmesh.app.waiting.earlier_failures import is_earlier_failure
 from gitmesh.app.waiting.poller import Poller
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.assess.causes import Cause, preview_of, subject_node
+from gitmesh.assess.overview import Overview
+from gitmesh.assess.status import MeshStatus, NodeStatus
 from gitmesh.core.data.handover import OUTCOMES
 from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Condition, Reason, Severity
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.host.node.enrolment import START_PULL
-from gitmesh.report.causes import Cause, preview_of, subject_node
-from gitmesh.report.overview import Overview
-from gitmesh.report.status import MeshStatus, NodeStatus
 
 _HOOK_SECONDS = 3
 """How long a bare repository's hook gets to deploy before the controller's job is started too."""

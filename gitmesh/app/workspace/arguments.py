@@ -31,7 +31,7 @@ from gitmesh.repo.load.assignments import PLACED
 from gitmesh.repo.load.instances import RESERVED_NAME
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.strict import PASTED
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 
 def require_module(mesh: Mesh, name: str) -> Module:

@@ -18,7 +18,7 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.repo.git.log import fork_point, untracked_paths
 from gitmesh.repo.git.merge import MergeConflictError, merge_file
 from gitmesh.repo.git.tree import open_tree
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 REBASE = "git rebase --autostash origin/main"
 _FETCH_FAILED = "origin could not be fetched"

@@ -197,7 +197,7 @@ def report_unreadable_files(checkout: Checkout) -> None:
     This is not an error, because the command may repair the file or be needed during an outage.
     """
     if checkout.mesh.broken:
-        from gitmesh.report.terminal import render  # imported late to keep startup fast
+        from gitmesh.report.refusals.terminal import render  # imported late to keep startup fast
 
         names = ", ".join(sorted(checkout.mesh.broken))
         refusals, effect = sort_refusals([*checkout.refused]), "results may be incomplete"

@@ -33,8 +33,8 @@ from gitmesh.deploy.approve import Operator
 from gitmesh.deploy.pending import PendingApproval
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.deploy.reports import Acknowledgements
-from gitmesh.report.safe import safe
-from gitmesh.report.wording import in_utc
+from gitmesh.text.safe import safe
+from gitmesh.text.wording import in_utc
 from gitmesh.trust.people import People
 
 _DEFAULT_WAIT_MINUTES = 15

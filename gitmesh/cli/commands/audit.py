@@ -18,7 +18,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.core.model.mesh import Json
 from gitmesh.deploy.audit import NEWEST, AuditResult
 from gitmesh.deploy.audit import audit as audited
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 from gitmesh.trust.errors import VerificationError
 
 

@@ -18,7 +18,7 @@ from gitmesh.cli.options import credentials_option, format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.pr_option import implied_sync_option
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 _name_argument = click.argument("name", required=False, shell_complete=completers.assignments_and_modules)
 storage_key_option = click.option(
@@ -96,9 +96,10 @@ def enable(
     from gitmesh.app.backup.storage import read_storage_url
     from gitmesh.app.remote.access import require_real_mesh
     from gitmesh.app.workspace.checkout import open_mesh
+    from gitmesh.assess.backups import backups_of
     from gitmesh.cli.output.screen import stdout_screen
     from gitmesh.core.model.codec import encode
-    from gitmesh.report.backups import backups_of, set_table
+    from gitmesh.report.status.backups import set_table
 
     given = {
         "host-key": " ".join((host_key or "").split()[:2]),
@@ -176,7 +177,7 @@ def run(
     from gitmesh.app.backup.run import back_up_here, local_worker, remote_results, routes_for
     from gitmesh.app.remote.access import HERE
     from gitmesh.app.remote.ssh import run_remote
-    from gitmesh.report.backups import format_size
+    from gitmesh.assess.backups import format_size
 
     if probe:
         from gitmesh.app.backup.storage_check import answer_probe
@@ -227,10 +228,11 @@ def list_(name: str | None, repo: Path | None, credentials: Path | None, form: s
     """
     from gitmesh.app.backup.removed import select_listed
     from gitmesh.app.status.mesh_status import collect_status
+    from gitmesh.assess.backups import backups_of
     from gitmesh.cli.output.screen import stdout_screen
     from gitmesh.core.model.backup import BackupReport, BackupStatus
     from gitmesh.core.model.codec import encode
-    from gitmesh.report.backups import backups_of, point_table, removed_table, set_table
+    from gitmesh.report.status.backups import point_table, removed_table, set_table
 
     with report_errors_as(form):
         status = collect_status(repo, credentials)

@@ -38,10 +38,11 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At, Refusal
 from gitmesh.repo.yaml.document import locate
-from gitmesh.report import github, json, markdown, terminal, vendor_result
-from gitmesh.report.safe import safe
-from gitmesh.report.vendor_result import VendorResult, as_text
-from gitmesh.report.wording import pluralize
+from gitmesh.report.refusals import github, json, markdown, terminal
+from gitmesh.report.results import vendor_result
+from gitmesh.report.results.vendor_result import VendorResult, as_text
+from gitmesh.text.safe import safe
+from gitmesh.text.wording import pluralize
 
 if TYPE_CHECKING:
     from gitmesh.app.provisioner_trial.run import TrialStep

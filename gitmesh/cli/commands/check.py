@@ -93,8 +93,8 @@ def _render_refused(
     checkout: Checkout, refusals: tuple[Refusal, ...], warnings: tuple[Refusal, ...], form: str, verbose: bool
 ) -> str:
     from gitmesh.cli.output.job_summary import append_job_summary
-    from gitmesh.report import github, sarif, terminal
-    from gitmesh.report import json as as_json
+    from gitmesh.report.refusals import github, sarif, terminal
+    from gitmesh.report.refusals import json as as_json
 
     match form:
         case "json":
@@ -115,7 +115,7 @@ def _render_refused(
 
 
 def _markdown_comment(checkout: Checkout, refusals: tuple[Refusal, ...], verbose: bool) -> str:
-    from gitmesh.report import markdown
+    from gitmesh.report.refusals import markdown
 
     note = checkout.record_note(verbose=verbose)
     return markdown.render(refusals, checkout.files) + (f"\nRecord: {markdown.code(note)}\n" if note else "")
@@ -131,12 +131,14 @@ def _render_resolved(
         "secrets": len(resolution.secrets),
     }
     if form == "json":
-        from gitmesh.report import json as as_json  # imported late because text output does not need it
+        from gitmesh.report.refusals import (
+            json as as_json,  # imported late because text output does not need it
+        )
 
         result = as_json.resolved_result(counts, checkout.where, checkout.commit)
         return as_json.dump(as_json.with_warnings(result, warnings, checkout.files)) + "\n"
     if form == "sarif":
-        from gitmesh.report import sarif
+        from gitmesh.report.refusals import sarif
 
         return sarif.render((), checkout.files)
     phrases = {name: f"{number} {name if number != 1 else name[:-1]}" for name, number in counts.items()}

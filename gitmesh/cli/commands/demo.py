@@ -30,7 +30,7 @@ from gitmesh.app.remote.access import demo_folder
 from gitmesh.app.remote.demo import serve_command
 from gitmesh.app.signals import handling_signals
 from gitmesh.cli.demo_story import DemoStory
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 _OVERVIEW_REFRESH_SECONDS = 2
 

@@ -18,6 +18,7 @@ from gitmesh.app.ci import STATUS_TOKEN_VARIABLE
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.controller import load_controller, run_deploy, unfinished_rollouts
 from gitmesh.app.log import warn
+from gitmesh.assess.stages import describe_last_stage, stage_lines
 from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import credentials_option, format_option, restored_option, verbose_option
 from gitmesh.cli.output.json_errors import report_errors_as
@@ -28,9 +29,8 @@ from gitmesh.deploy.poll import poll_origin
 from gitmesh.deploy.remote_state import describe_pending_root
 from gitmesh.deploy.run import Controller, DeployResult
 from gitmesh.deploy.standby import LeftToCiError
-from gitmesh.report.safe import safe
-from gitmesh.report.stages import describe_last_stage, stage_lines
-from gitmesh.report.wording import MANY_NODES, join_with_and, pluralize
+from gitmesh.text.safe import safe
+from gitmesh.text.wording import MANY_NODES, join_with_and, pluralize
 from gitmesh.trust.documents import node_ref, shard_ref
 
 

@@ -38,7 +38,7 @@ def doctor(root: Path, form: str) -> None:
             f"the gitmesh installation is broken: {broken}",
             f"in a clone of gitmesh: {sys.executable} -m pip install --force-reinstall .",
         ) from None
-    from gitmesh.report.safe import safe
+    from gitmesh.text.safe import safe
 
     has_root = click.get_current_context().get_parameter_source("root") is not ParameterSource.DEFAULT
     if not has_root and is_workstation():

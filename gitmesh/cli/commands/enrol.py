@@ -30,7 +30,7 @@ from gitmesh.core.model.remotes import KeyRole
 from gitmesh.host.node.enrolment import SERVICE, TIMER, UNITS
 from gitmesh.host.node.home import ETC
 from gitmesh.repo.git.transport import RepoError
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 from gitmesh.trust.enrolment import Token, enrolment_to_line
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import InvalidKeyError

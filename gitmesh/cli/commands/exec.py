@@ -122,7 +122,7 @@ def exec_(
 
 def _run_job(target: Target, root: Path, job: str) -> int:
     from gitmesh.app.services.run_job import run_job
-    from gitmesh.report.safe import safe
+    from gitmesh.text.safe import safe
 
     if target.route.host == HERE:
         return run_job(root, target.name, job, lambda line: click.echo(safe(line.expandtabs())))
@@ -136,7 +136,7 @@ def _forward_port(
     from msgspec import json
 
     from gitmesh.app.services.port_forward import ForwardRequest, forward_port, locate_port
-    from gitmesh.report.safe import safe
+    from gitmesh.text.safe import safe
 
     request = ForwardRequest.parse(ports, container, db=db)
     if locate:

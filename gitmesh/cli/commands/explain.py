@@ -17,7 +17,7 @@ from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.core.model.ids import assignment_of, module_of
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.wording import closest_match
-from gitmesh.report import page
+from gitmesh.report.explain import page
 
 
 @click.command(epilog="Example: gitmesh explain gitea@athens.database.password")
@@ -62,8 +62,8 @@ def _explain_assignment(subject: str, repo: Path | None, form: str) -> None:
     # Imported late because explaining a code needs no YAML parser.
     from gitmesh.app.checks.explain import explain_subject
     from gitmesh.app.workspace.checkout import open_mesh
-    from gitmesh.report import explanations
-    from gitmesh.report.json import refused_result
+    from gitmesh.report.explain import explanations
+    from gitmesh.report.refusals.json import refused_result
 
     checkout = open_mesh(repo)
     found, refusals = explain_subject(checkout, subject)

@@ -12,7 +12,7 @@ from gitmesh.cli.commands.forge_feedback import comment, token
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.pr_option import implied_sync_option
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 _EXAMPLE = "Example: gitmesh forge setup https://github.com/acme/mesh"
 

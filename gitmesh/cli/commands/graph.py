@@ -31,9 +31,9 @@ def graph(assignment: str | None, repo: Path | None, form: str) -> None:
     If the mesh does not resolve, the command prints the refusals and exits with 3.
     """
     from gitmesh.app.workspace.checkout import open_mesh, report_unreadable_files
-    from gitmesh.report import graph as drawn
-    from gitmesh.report import terminal
-    from gitmesh.report.json import refused_result
+    from gitmesh.report.explain import graph as drawn
+    from gitmesh.report.refusals import terminal
+    from gitmesh.report.refusals.json import refused_result
 
     with report_errors_as(form):
         checkout = open_mesh(repo, quiet=True)

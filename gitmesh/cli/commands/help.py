@@ -15,7 +15,7 @@ from gitmesh.cli.main import HINTS, Commands, suggest_command
 from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.explain.manual import GUIDE_SUFFIX, HelpTopic, anchor_of, find_topic, topics
 from gitmesh.explain.search import SectionMatch, search_manual
-from gitmesh.report import page
+from gitmesh.report.explain import page
 
 _LIST = "topics"
 _MAX_MATCHES = 8

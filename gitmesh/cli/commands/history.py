@@ -10,7 +10,7 @@ import click
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 
 @click.command(epilog="Example: gitmesh history gitea")
@@ -36,7 +36,7 @@ def history(service: str | None, limit: int, repo: Path | None, form: str) -> No
     """
     from gitmesh.app.services.history import read_history
     from gitmesh.cli.output.screen import stdout_screen
-    from gitmesh.report.history import history_table
+    from gitmesh.report.status.history import history_table
 
     with report_errors_as(form):
         page = read_history(repo, service, limit)

@@ -44,10 +44,10 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.images.update import ImageLine, ImageUpdate, complete_image, update_image
-from gitmesh.report import json as as_json
-from gitmesh.report import plan
-from gitmesh.report.edit_result import edit_result_json
-from gitmesh.report.safe import safe
+from gitmesh.report.plans import plan
+from gitmesh.report.refusals import json as as_json
+from gitmesh.report.results.edit_result import edit_result_json
+from gitmesh.text.safe import safe
 
 _VERDICTS = {
     ImageVerdict.CURRENT: "is up to date",

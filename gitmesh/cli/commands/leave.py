@@ -18,8 +18,8 @@ from gitmesh.cli.output.progress import progress_line
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.operate.uninstall import Footprint, find_footprint, handover_folder, uninstall
-from gitmesh.report.safe import safe
-from gitmesh.report.wording import join_with_and
+from gitmesh.text.safe import safe
+from gitmesh.text.wording import join_with_and
 
 _MESH_WIDE_ROLES = {
     "vault": "the vault: no secrets are generated or sealed until another node runs it",

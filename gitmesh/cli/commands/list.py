@@ -15,7 +15,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 
 
 def _complete_state(_context: click.Context, _parameter: click.Parameter, prefix: str) -> list[str]:
-    from gitmesh.report.states import SERVICE_STATES
+    from gitmesh.assess.states import SERVICE_STATES
 
     return [each for each in SERVICE_STATES if each.startswith(prefix)]
 
@@ -50,9 +50,10 @@ def list_services(
     """
     from gitmesh.app.remote.access import warn_if_demo_is_stopped
     from gitmesh.app.status.query import expand_environments, filter_status, read_status_with_versions
+    from gitmesh.assess.services import services_of, with_merged_copies
+    from gitmesh.assess.states import SERVICE_STATES
     from gitmesh.cli.output.screen import stdout_screen
-    from gitmesh.report.services import service_table, services_of, with_merged_copies
-    from gitmesh.report.states import SERVICE_STATES
+    from gitmesh.report.status.services import service_table
 
     with report_errors_as(form):
         if unknown := [each for each in states if each not in SERVICE_STATES]:

@@ -24,7 +24,7 @@ from gitmesh.cli.options import format_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.requests import request_json, request_line
 from gitmesh.core.model.format_versions import V0_5
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 _STATUS = re.compile(r"[1-5]([0-9][0-9]|xx)")
 _ERRORS = ("4xx", "5xx")

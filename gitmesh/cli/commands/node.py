@@ -52,7 +52,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.node_setup import offer_ufw_rules, print_enrolment, print_step
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.pr_option import pr_option
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 from gitmesh.trust.enrolment import LIMIT, enrolment_from_line
 from gitmesh.trust.enrolment import fingerprint as fingerprint_of
 

@@ -15,8 +15,8 @@ from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.pr_option import pr_option
-from gitmesh.report import json as as_json
-from gitmesh.report.adopt_result import adopt_lines
+from gitmesh.report.refusals import json as as_json
+from gitmesh.report.results.adopt_result import adopt_lines
 
 
 @click.command(

@@ -26,7 +26,7 @@ def list_nodes(repo: Path | None, credentials: Path | None, form: str) -> None:
     """
     from gitmesh.app.status.query import read_status
     from gitmesh.cli.output.screen import stdout_screen
-    from gitmesh.report.nodes import node_table, nodes_as_json
+    from gitmesh.report.status.nodes import node_table, nodes_as_json
 
     with report_errors_as(form):
         overview = read_status(repo, credentials)

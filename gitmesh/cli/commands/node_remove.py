@@ -21,7 +21,7 @@ from gitmesh.cli.output.node_setup import print_step
 from gitmesh.cli.output.prompts import confirm
 from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.cli.trust_options import root_signing
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 if TYPE_CHECKING:
     from gitmesh.app.remove_node.plan import DataLoss, RemovalPreview
@@ -177,8 +177,8 @@ def _after_interruption(old: str, to: str | None, *, lost: bool, cancel: bool) -
 
 
 def _describe_loss(loss: DataLoss) -> str:
-    from gitmesh.report.status import format_age
-    from gitmesh.report.wording import in_utc
+    from gitmesh.assess.status import format_age
+    from gitmesh.text.wording import in_utc
 
     writes = f"at most {format_age(loss.age, round_up=True)} of writes"
     if loss.unchanged:

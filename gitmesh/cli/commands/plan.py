@@ -51,9 +51,9 @@ def plan(
     from gitmesh.app.checks.plan import UnresolvedCommitError, plan_revisions
     from gitmesh.cli.output.progress import log_long_run, progress_line
     from gitmesh.repo.git.transport import RepoError
-    from gitmesh.report import json as refusal_json
-    from gitmesh.report import plan as plan_report
-    from gitmesh.report.plan_markdown import as_markdown
+    from gitmesh.report.plans import plan as plan_report
+    from gitmesh.report.plans.plan_markdown import as_markdown
+    from gitmesh.report.refusals import json as refusal_json
 
     if (before and base) or (after and head):
         raise UsageError(
@@ -99,9 +99,9 @@ def plan(
 
 
 def _render_unresolved(refused: UnresolvedCommitError, form: str) -> str:
-    from gitmesh.report import json as refusal_json
-    from gitmesh.report import markdown, terminal
-    from gitmesh.report import plan as plan_report
+    from gitmesh.report.plans import plan as plan_report
+    from gitmesh.report.refusals import json as refusal_json
+    from gitmesh.report.refusals import markdown, terminal
 
     checkout, refusals = refused.checkout, refused.refusals
     match form:

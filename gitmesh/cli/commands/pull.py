@@ -20,7 +20,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import log_periodically
 from gitmesh.cli.output.pull_output import FORMS, STALE, print_pull, save_metrics
 from gitmesh.host.node.home import DamagedStateError
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 from gitmesh.trust.errors import VerificationError
 
 if TYPE_CHECKING:

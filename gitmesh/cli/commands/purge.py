@@ -28,7 +28,7 @@ from gitmesh.core.data.orphans import describe_orphan, purge_warning
 from gitmesh.core.data.unassigned import is_latest
 from gitmesh.core.model.ids import orphan_order
 from gitmesh.core.model.record import EMPTY, Orphan, Record
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 
 @click.command(epilog="Example: gitmesh purge o3")

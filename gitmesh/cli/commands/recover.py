@@ -24,7 +24,7 @@ from gitmesh.cli.commands.backup import (
 from gitmesh.cli.options import format_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import confirm, is_interactive
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 if TYPE_CHECKING:
     from gitmesh.app.recover.journal import RecoveryPlan
@@ -173,7 +173,7 @@ def recover(
 
 
 def _describe(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
-    from gitmesh.report.wording import in_utc
+    from gitmesh.text.wording import in_utc
 
     yield ""
     if plan.taken:

@@ -77,7 +77,7 @@ def restart(
 
 def _restart_all(copies: Mapping[str, Target], options: Sequence[str], form: str) -> None:
     from gitmesh.app.services.copies import restart_copies
-    from gitmesh.report.safe import safe
+    from gitmesh.text.safe import safe
 
     restarted = restart_copies(copies, options, log_steps())
     lead = next(iter(restarted))

@@ -263,7 +263,7 @@ def _restore_point(
     from gitmesh.app.waiting.await_restore import await_restore
     from gitmesh.app.workspace.checkout import open_mesh
     from gitmesh.core.model.codec import encode
-    from gitmesh.report.safe import safe
+    from gitmesh.text.safe import safe
 
     def show(text: str) -> None:
         click.echo("\n".join(map(safe, text.splitlines())), err=form == "json")
@@ -316,7 +316,7 @@ def _require_consent(chosen: PointRestore, *, yes: bool) -> None:
 
 
 def _describe(chosen: PointRestore) -> Iterator[str]:
-    from gitmesh.report.wording import in_utc
+    from gitmesh.text.wording import in_utc
 
     kind = "fallback" if chosen.point.fallback else "restore"
     action = f"gets the data of {chosen.copy_of} from" if chosen.copy_of else "returns to"
@@ -379,7 +379,7 @@ def _as_json(database: Database, restored: Restored) -> str:
 
 
 def _as_text(database: Database, restored: Restored) -> str:
-    from gitmesh.report.safe import safe
+    from gitmesh.text.safe import safe
 
     tables = f"{restored.tables} table{'s' * (restored.tables != 1)}"
     lines = [f"{database.name} at {database.provider} is restored: {tables}"]

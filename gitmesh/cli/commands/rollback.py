@@ -13,7 +13,7 @@ from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import confirm
 from gitmesh.cli.pr_option import pr_option
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 if TYPE_CHECKING:
     from gitmesh.app.edits.rollback import Rollback
@@ -82,7 +82,7 @@ def rollback(service: str, *, to: str | None, yes: bool, repo: Path | None, form
 def _print_plan(planned: Rollback, checkout: Checkout) -> None:
     from gitmesh.app.edits.rollback import describe_commit
     from gitmesh.cli.output.refusals import print_warnings
-    from gitmesh.report.plan import as_text
+    from gitmesh.report.plans.plan import as_text
 
     change = planned.change
     for each in planned.skipped:

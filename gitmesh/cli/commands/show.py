@@ -40,7 +40,7 @@ def show(
     From another machine, connects to the node with your SSH login.
     """
     from gitmesh.host.runtimes.container_settings import format_secrets, format_settings
-    from gitmesh.report.safe import safe
+    from gitmesh.text.safe import safe
 
     with report_errors_as(form):
         target, limits = Target.of(name, on, root, repo, credentials), dict(given_limits)

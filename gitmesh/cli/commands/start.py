@@ -23,14 +23,14 @@ from gitmesh.app.remote.shell_steps import ShellStep, run_steps
 from gitmesh.app.roles.start_steps import start_steps, undo_steps, wait_step
 from gitmesh.app.start.images import PinImagesStep
 from gitmesh.app.start.plan import StartOptions, inspect_machine, plan_first_node
+from gitmesh.assess.status import ALERTS
 from gitmesh.cli.commands.add import add
 from gitmesh.cli.output.node_setup import offer_firewall_step, print_step
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.terminal import print_error
 from gitmesh.core.model import wireguard
 from gitmesh.core.model.isolation import Isolation
-from gitmesh.report.safe import safe
-from gitmesh.report.status import ALERTS
+from gitmesh.text.safe import safe
 
 
 class _SuggestsResume(click.Command):

@@ -19,7 +19,7 @@ from gitmesh.cli.options import credentials_option, format_option, repo_option, 
 from gitmesh.cli.output.terminal import command_errors
 
 if TYPE_CHECKING:
-    from gitmesh.report.overview import Overview
+    from gitmesh.assess.overview import Overview
 
 _POLL_SECONDS = 10
 """The polling interval of --watch. Each poll connects to git twice."""
@@ -79,7 +79,7 @@ def status(
     from gitmesh.app.remote.access import ssh_prefix_lookup, warn_if_demo_is_stopped
     from gitmesh.app.status.query import expand_environments, expiry_error, filter_status, read_status
     from gitmesh.cli.output.screen import stdout_screen
-    from gitmesh.report.overview import as_json, diagnosis_lines, render
+    from gitmesh.report.status.mesh import as_json, diagnosis_lines, render
 
     warn_if_demo_is_stopped(repo)
     shown, ssh = "", ssh_prefix_lookup(repo)

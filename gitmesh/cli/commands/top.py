@@ -53,7 +53,7 @@ def top(
     """
     from gitmesh.app.services.top import top_query
     from gitmesh.cli.output.screen import stdout_screen
-    from gitmesh.report.top import top_as_json, top_lines
+    from gitmesh.report.status.top import top_as_json, top_lines
 
     with report_errors_as(form):
         query = top_query(names, on, root, repo, credentials)
@@ -72,7 +72,7 @@ def top(
 def _refresh_forever(query: TopQuery) -> None:
     """Redraw the terminal in place. The last figures stay visible after Ctrl-C."""
     from gitmesh.cli.output.screen import stdout_screen
-    from gitmesh.report.top import top_lines
+    from gitmesh.report.status.top import top_lines
 
     gc.enable()  # other commands are short-lived
     for number, nodes in enumerate(query.follow()):

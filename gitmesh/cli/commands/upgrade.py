@@ -18,7 +18,7 @@ from gitmesh.cli.options import format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import confirm, is_interactive
 from gitmesh.cli.pr_option import implied_sync_option
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 _EXIT_CODES = {"incomplete": 1, "unhealthy": 1, "awaits-merge": 75, "awaits-approval": 75, "timed-out": 75}
 

@@ -12,8 +12,8 @@ from gitmesh.app.secrets.vault import keys_by_name, read_vault_status, recover_s
 from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.report.safe import safe
-from gitmesh.report.wording import in_utc
+from gitmesh.text.safe import safe
+from gitmesh.text.wording import in_utc
 from gitmesh.vault.keys import VaultPublicKeys, ensure_vault_keys
 from gitmesh.vault.status import SecretStatus
 from gitmesh.vault.store import ORPHANED

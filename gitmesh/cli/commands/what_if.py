@@ -31,10 +31,11 @@ def what_if(node: str | None, repo: Path | None, credentials: Path | None, form:
     because it was on the lost node, uses the deployment that this clone last fetched.
     """
     from gitmesh.app.status.mesh_status import fetch_published
+    from gitmesh.assess.single_points import site_exposures
+    from gitmesh.assess.uses import uses_of
+    from gitmesh.assess.what_if import loss_of
     from gitmesh.core.model.declaration import stopped_assignments
-    from gitmesh.report.single_points import site_exposures
-    from gitmesh.report.uses import uses_of
-    from gitmesh.report.what_if import as_json, loss_of, render, render_sites
+    from gitmesh.report.status.what_if import as_json, render, render_sites
 
     with report_errors_as(form):
         published = fetch_published(repo, credentials)

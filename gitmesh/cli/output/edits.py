@@ -10,8 +10,8 @@ from gitmesh.app.edits.save_edits import MeshEdit, next_step, save_edit
 from gitmesh.cli.output.commit_hints import is_proposing, is_syncing, print_commit_hint
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.core.model.mesh import Json
-from gitmesh.report import json as as_json
-from gitmesh.report.edit_result import edit_result_json
+from gitmesh.report.refusals import json as as_json
+from gitmesh.report.results.edit_result import edit_result_json
 
 
 def save_and_print(edit: MeshEdit, form: str, extra_json: Mapping[str, Json] | None = None) -> None:

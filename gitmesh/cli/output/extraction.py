@@ -10,10 +10,10 @@ import click
 
 from gitmesh.app.backup.extract import Extraction
 from gitmesh.app.backup.unpack import Unpacked
+from gitmesh.assess.backups import format_size
 from gitmesh.host.backup.saved_items import Contents, ItemKind, SavedItem
-from gitmesh.report.backups import format_size
-from gitmesh.report.safe import safe
-from gitmesh.report.wording import in_utc
+from gitmesh.text.safe import safe
+from gitmesh.text.wording import in_utc
 
 
 def print_listing(extraction: Extraction, contents: Contents, form: str) -> None:

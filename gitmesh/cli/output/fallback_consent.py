@@ -7,8 +7,8 @@ import click
 from gitmesh.app.errors import UsageError
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.core.model.backup import Point
-from gitmesh.report.safe import safe
-from gitmesh.report.wording import in_utc
+from gitmesh.text.safe import safe
+from gitmesh.text.wording import in_utc
 
 
 def ask_for_fallback(id_: str, point: Point, consistent: Point | None, *, options: str, yes: bool) -> bool:

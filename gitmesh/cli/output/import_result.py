@@ -20,9 +20,9 @@ from gitmesh.composefile.common.ledger import (
     plaintext_warning,
 )
 from gitmesh.core.model.mesh import Json
-from gitmesh.report import json as as_json
-from gitmesh.report.edit_result import edit_result_json
-from gitmesh.report.safe import safe
+from gitmesh.report.refusals import json as as_json
+from gitmesh.report.results.edit_result import edit_result_json
+from gitmesh.text.safe import safe
 
 
 def print_text(result: ImportResult) -> None:

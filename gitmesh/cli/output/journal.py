@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from gitmesh import fsops
 from gitmesh.core.model import codec
 from gitmesh.core.model.notices import NoticeHistory, NoticeTiming, due_notices
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 if TYPE_CHECKING:
     from gitmesh.host.pull.pull_result import PullResult
@@ -63,7 +63,7 @@ def journal_line(priority: int, text: str) -> str:
 def open_problems(result: PullResult) -> Iterator[tuple[int, str]]:
     """Yield (priority, text) for each ongoing problem that a pull found."""
     if result.paused is not None:
-        from gitmesh.report.report_summary import describe_pause
+        from gitmesh.assess.report_summary import describe_pause
 
         yield NOTICE, describe_pause(result.paused)
     if result.stale:

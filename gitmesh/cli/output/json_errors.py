@@ -37,6 +37,6 @@ def report_usage_error(error: click.UsageError | UsageError, arguments: Sequence
 
 
 def _print_json_error(message: str, command: str | None) -> None:
-    from gitmesh.report import json as as_json
+    from gitmesh.report.refusals import json as as_json
 
     click.echo(as_json.dump(as_json.failed_result(message, command)))

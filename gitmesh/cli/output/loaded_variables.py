@@ -7,7 +7,7 @@ from msgspec import to_builtins
 
 from gitmesh.app.keys.variable_file import LoadedFile
 from gitmesh.cli.output.edits import save_and_print
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 
 def save_loaded_variables(loaded: LoadedFile, form: str) -> None:

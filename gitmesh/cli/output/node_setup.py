@@ -15,7 +15,7 @@ from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.wireguard import port_of
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 
 def print_step(step: ShellStep) -> None:

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 import click
 
 from gitmesh.cli.output.terminal import supports_colour
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 _LONG_RUN_CPU_SECONDS = 2
 

@@ -14,7 +14,7 @@ from gitmesh.app.workspace.checkout import open_settings
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli.output.refusals import exit_refused
 from gitmesh.cli.output.sync import SyncOutput
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 
 _EXIT_AWAITS_MERGE = 75
 

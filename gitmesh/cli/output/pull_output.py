@@ -16,7 +16,7 @@ from gitmesh.host.node.settings import read_settings
 from gitmesh.host.pull.manual_pull import record_manual_pull
 from gitmesh.host.pull.reporting.metrics import metrics_file, write_metrics
 from gitmesh.host.pull.reporting.summaries import summarise_result, without_change_counts
-from gitmesh.report.safe import safe
+from gitmesh.text.safe import safe
 from gitmesh.trust.errors import RESTORE_GUIDE, VerificationReason
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ def save_metrics(root: Path, result: PullResult | None, code: int, now: int) -> 
 def summary(result: PullResult) -> str:
     """Summarise the pull in one line."""
     if result.paused is not None:
-        from gitmesh.report.report_summary import describe_pause
+        from gitmesh.assess.report_summary import describe_pause
 
         return describe_pause(result.paused)
     if result.stale:

@@ -10,8 +10,8 @@ import click
 
 from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.core.model.refusal import Refusal
-from gitmesh.report import json as as_json
-from gitmesh.report.terminal import DEFAULT_EFFECT, render, render_warnings
+from gitmesh.report.refusals import json as as_json
+from gitmesh.report.refusals.terminal import DEFAULT_EFFECT, render, render_warnings
 
 
 def refusals_text(

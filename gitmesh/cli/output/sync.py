@@ -12,12 +12,12 @@ from msgspec import Struct
 
 from gitmesh.app.waiting.await_deployment import Outcome, WaitResult
 from gitmesh.app.waiting.sync import sync_mesh, unreachable_sites
+from gitmesh.assess.causes import preview_of
+from gitmesh.assess.serving import serving_versions
 from gitmesh.cli.output.screen import stdout_screen
 from gitmesh.core.model.condition import Condition, Reason
-from gitmesh.report.causes import preview_of
-from gitmesh.report.overview import as_json
-from gitmesh.report.safe import safe
-from gitmesh.report.serving import serving_versions
+from gitmesh.report.status.mesh import as_json
+from gitmesh.text.safe import safe
 
 _VERDICTS = {
     "healthy": "main is deployed and healthy",

@@ -25,7 +25,7 @@ def print_error(error: CommandError) -> None:
 
     Control characters are escaped, because a remote, a file name or a server may have supplied the text (F6).
     """
-    from gitmesh.report.safe import safe  # imported late to keep startup fast
+    from gitmesh.text.safe import safe  # imported late to keep startup fast
 
     fix = "" if error.command is None else f"\n  try: {error.command}"
     for line in f"{error.word}: {error.message}{fix}".split("\n"):

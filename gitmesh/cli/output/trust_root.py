@@ -19,7 +19,7 @@ from gitmesh.app.keys.next_root import (
     voided_signers,
 )
 from gitmesh.cli.output.edits import print_staged
-from gitmesh.report.wording import day_of
+from gitmesh.text.wording import day_of
 from gitmesh.trust.document_bytes import payload_of
 from gitmesh.trust.documents import Root
 from gitmesh.trust.people import People

@@ -12,9 +12,9 @@ from gitmesh.app.upgrade.nodes import Readiness
 from gitmesh.app.upgrade.plan import UpgradePlan
 from gitmesh.app.upgrade.run import UpgradeOutcome, UpgradeResult
 from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES
-from gitmesh.report.json import refused_result
-from gitmesh.report.terminal import render
-from gitmesh.report.wording import join_with_and
+from gitmesh.report.refusals.json import refused_result
+from gitmesh.report.refusals.terminal import render
+from gitmesh.text.wording import join_with_and
 
 
 def describe_plan(plan: UpgradePlan) -> Iterator[str]:

@@ -17,7 +17,8 @@ from gitmesh.composefile.analyse import proxy
 from gitmesh.composefile.common.grouping import group_by_key
 from gitmesh.composefile.common.texts import replace_matches
 from gitmesh.composefile.common.value import END, UNSET, ComposeValue
-from gitmesh.composefile.common.words import (
+from gitmesh.core.model.reference import Ref, Text
+from gitmesh.credentials.words import (
     NON_HTTP_PORTS,
     WORD_LISTS,
     holds_public_name,
@@ -27,7 +28,6 @@ from gitmesh.composefile.common.words import (
     names_server,
     words,
 )
-from gitmesh.core.model.reference import Ref, Text
 
 _MARK = f"{UNSET}[^{END}]*{END}"
 _HOST = rf"(?:[A-Za-z0-9_.<>-]|{_MARK})+"

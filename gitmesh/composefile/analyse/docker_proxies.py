@@ -8,9 +8,9 @@ from gitmesh.composefile.common.ledger import Ledger
 from gitmesh.composefile.common.previous_import import EXTENSION_KEY, entry_of
 from gitmesh.composefile.common.services import short_image
 from gitmesh.composefile.common.value import ComposeValue, scalars
-from gitmesh.composefile.common.words import to_module_name
 from gitmesh.composefile.read.load import Project
 from gitmesh.core.model.mesh import Json
+from gitmesh.credentials.words import to_module_name
 
 _IMAGES = ("traefik", "nginx-proxy", "acme-companion", "caddy-docker-proxy")
 

@@ -8,7 +8,8 @@ from collections.abc import Mapping
 from gitmesh.composefile.analyse.analysis import Analysis
 from gitmesh.composefile.common.services import is_store, short_image
 from gitmesh.composefile.common.value import ComposeValue, scalars
-from gitmesh.composefile.common.words import (
+from gitmesh.composefile.secrets.collect import Secrets
+from gitmesh.credentials.words import (
     any_of,
     ends_as_secret,
     is_foreign,
@@ -19,7 +20,6 @@ from gitmesh.composefile.common.words import (
     names_initial_user,
     names_server,
 )
-from gitmesh.composefile.secrets.collect import Secrets
 
 _HOST = re.compile(r"(?i)(.+?)_*(?:HOST|HOSTNAME|SERVER|ADDR|ADDRESS|URL|URI|ENDPOINT)S?")
 """The name of a host variable, capturing its prefix."""

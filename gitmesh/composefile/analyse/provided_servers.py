@@ -23,12 +23,12 @@ from gitmesh.composefile.common.requirement_names import NameAllocator
 from gitmesh.composefile.common.services import image_of, short_image
 from gitmesh.composefile.common.value import ComposeValue, scalars, unset_mark
 from gitmesh.composefile.common.variable_stems import Stems
-from gitmesh.composefile.common.words import any_of, is_secret, may_hold_host, names_host
 from gitmesh.composefile.secrets.collect import Secrets
 from gitmesh.composefile.secrets.file_variables import FILE_VARIABLES_KEY
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Contract, Mesh
 from gitmesh.core.model.reference import Text
+from gitmesh.credentials.words import any_of, is_secret, may_hold_host, names_host
 from gitmesh.images import ImageFacts, facts_of
 
 _CONTRACT_LABELS = {

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from gitmesh.composefile.common.quoting import redact_key
 from gitmesh.composefile.common.value import UNSET, ComposeValue, blank_unset
-from gitmesh.composefile.common.words import is_port
+from gitmesh.credentials.words import is_port
 
 NON_HTTP_PREFIXES = ("traefik.tcp.", "traefik.udp.")
 """The prefixes of labels that are irrelevant to routes."""

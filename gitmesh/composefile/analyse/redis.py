@@ -14,8 +14,8 @@ from gitmesh.composefile.analyse.servers import Server
 from gitmesh.composefile.common.texts import fields_read, join_literals, replace_matches
 from gitmesh.composefile.common.value import ComposeValue, blank_unset, command_line
 from gitmesh.composefile.common.variable_stems import Stems, stem
-from gitmesh.composefile.common.words import HOSTS, is_reference, last_word, words
 from gitmesh.core.model.reference import Text
+from gitmesh.credentials.words import HOSTS, is_reference, last_word, words
 from gitmesh.images import ImageFacts
 
 REDIS_CONTRACT = "redis"

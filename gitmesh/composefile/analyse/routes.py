@@ -21,9 +21,9 @@ from gitmesh.composefile.common.ledger import Ledger
 from gitmesh.composefile.common.previous_import import entry_of, section
 from gitmesh.composefile.common.services import IMAGE_NAME, image_of, is_store
 from gitmesh.composefile.common.value import ComposeValue, blank_unset
-from gitmesh.composefile.common.words import is_worker
 from gitmesh.composefile.read.load import Project
 from gitmesh.composefile.secrets.file_variables import FILE_VARIABLES_KEY
+from gitmesh.credentials.words import is_worker
 
 _OFF = ("", "false", "no", "off", "0")
 

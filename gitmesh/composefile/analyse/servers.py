@@ -14,7 +14,8 @@ from functools import cached_property
 from gitmesh.composefile.common.texts import fields_read, join_literals, replace_matches
 from gitmesh.composefile.common.value import ComposeValue
 from gitmesh.composefile.common.variable_stems import Stems
-from gitmesh.composefile.common.words import (
+from gitmesh.core.model.reference import Ref, Text
+from gitmesh.credentials.words import (
     URL_CREDENTIAL,
     holds_database,
     holds_port,
@@ -25,7 +26,6 @@ from gitmesh.composefile.common.words import (
     names_host,
     words,
 )
-from gitmesh.core.model.reference import Ref, Text
 from gitmesh.images import ImageFacts
 
 MYSQL = "docker.io/library/mysql"

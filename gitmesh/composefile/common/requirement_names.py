@@ -13,8 +13,8 @@ from itertools import count
 from msgspec import Struct, field
 
 from gitmesh.composefile.common.previous_import import FOLDERS, section
-from gitmesh.composefile.common.words import to_module_name
 from gitmesh.core.model.mesh import Json
+from gitmesh.credentials.words import to_module_name
 
 _RESERVED = ("consumer", "database", "mesh", "web")
 _VALUE_REFERENCE = re.compile(r"\$\{([a-z0-9-]+):value\}")

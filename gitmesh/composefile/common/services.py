@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from gitmesh.composefile.common.requirement_names import first_free_name
 from gitmesh.composefile.common.substrings import SubstringDict
 from gitmesh.composefile.common.value import ComposeValue, blank_unset
-from gitmesh.composefile.common.words import WORD_LISTS, to_module_name
+from gitmesh.credentials.words import WORD_LISTS, to_module_name
 from gitmesh.images.registry import full_image_name
 
 IMAGE_NAME = re.compile(r"[][A-Za-z0-9_./:@-]+")

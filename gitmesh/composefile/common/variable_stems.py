@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection, Iterable, Mapping
 
 from gitmesh.composefile.common.value import ComposeValue
-from gitmesh.composefile.common.words import HOSTS, last_word, words
+from gitmesh.credentials.words import HOSTS, last_word, words
 
 _NOT_WEB = re.compile(r"(?!https?:|wss?:)[a-z][a-z0-9+:]*://")
 

@@ -13,7 +13,6 @@ from dataclasses import fields
 
 from gitmesh.composefile.common.texts import format_text, join_literals, replace_matches
 from gitmesh.composefile.common.value import ComposeValue
-from gitmesh.composefile.common.words import ends_as_secret, is_reference, is_secret, random_words
 from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.secrets.collect import Secrets
 from gitmesh.composefile.secrets.literals import (
@@ -24,9 +23,10 @@ from gitmesh.composefile.secrets.literals import (
     plain_view,
     syntax_of,
 )
-from gitmesh.composefile.secrets.patterns import SQL_LOGIN, SQL_WORD
 from gitmesh.composefile.secrets.secret import ComposeSecret
 from gitmesh.core.model.reference import Ref, Text
+from gitmesh.credentials.patterns import SQL_LOGIN, SQL_WORD
+from gitmesh.credentials.words import ends_as_secret, is_reference, is_secret, random_words
 
 _KEY = re.compile(
     r"(?P<head>(?:^|[\s,{;&?\"'])(?P<name>[A-Za-z_][\w.-]*)(?! :')[\"']?[ \t]*[:=](?!>)[ \t]*[\"']?)"

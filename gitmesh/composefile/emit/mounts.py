@@ -20,7 +20,6 @@ from gitmesh.composefile.common.quoting import redact_key
 from gitmesh.composefile.common.services import image_of, is_store
 from gitmesh.composefile.common.texts import format_text, references_suffix, requirements_read
 from gitmesh.composefile.common.value import UNSET, ComposeLine, ComposeValue, blank_unset, unset_mark
-from gitmesh.composefile.common.words import WORD_LISTS, is_cache, is_secret, to_module_name
 from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.emit.file_secrets import replace_file_secrets
 from gitmesh.composefile.emit.rewrite import rename_hosts, rewrite_text
@@ -38,6 +37,7 @@ from gitmesh.core.model.image_versions import tag_of
 from gitmesh.core.model.mesh import ANYBODY, Json
 from gitmesh.core.model.paths import innermost_folder, is_at_or_below
 from gitmesh.core.model.reference import references
+from gitmesh.credentials.words import WORD_LISTS, is_cache, is_secret, to_module_name
 from gitmesh.images import unmounted_paths
 from gitmesh.repo.yaml.git_artifacts import conflict_line
 

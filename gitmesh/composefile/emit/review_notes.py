@@ -19,7 +19,11 @@ from gitmesh.composefile.common.ledger import Topic
 from gitmesh.composefile.common.previous_import import EXTENSION_KEY
 from gitmesh.composefile.common.services import is_store
 from gitmesh.composefile.common.texts import requirements_read
-from gitmesh.composefile.common.words import (
+from gitmesh.composefile.emit.builder import ModuleBuilder
+from gitmesh.composefile.emit.rewrite import rename_hosts
+from gitmesh.composefile.emit.variables import image_variables
+from gitmesh.core.model.paths import is_at_or_below
+from gitmesh.credentials.words import (
     WORD_LISTS,
     any_of,
     holds_public_name,
@@ -28,10 +32,6 @@ from gitmesh.composefile.common.words import (
     names_server,
     words,
 )
-from gitmesh.composefile.emit.builder import ModuleBuilder
-from gitmesh.composefile.emit.rewrite import rename_hosts
-from gitmesh.composefile.emit.variables import image_variables
-from gitmesh.core.model.paths import is_at_or_below
 
 _MAX_LISTED = 6
 """The limit on listed files and on lines per file. A mounted folder may hold a whole program."""

@@ -10,7 +10,9 @@ from gitmesh.composefile.analyse.analysis import Analysis
 from gitmesh.composefile.common.ledger import ImportAnswer
 from gitmesh.composefile.common.texts import replace_matches
 from gitmesh.composefile.common.value import UNSET_PATTERN, ComposeLine, ComposeValue, unset_mark
-from gitmesh.composefile.common.words import (
+from gitmesh.composefile.emit.builder import ModuleBuilder
+from gitmesh.core.model.reference import Ref, Text
+from gitmesh.credentials.words import (
     SecretOrigin,
     is_secret,
     may_hold_host,
@@ -18,8 +20,6 @@ from gitmesh.composefile.common.words import (
     names_host,
     to_module_name,
 )
-from gitmesh.composefile.emit.builder import ModuleBuilder
-from gitmesh.core.model.reference import Ref, Text
 
 
 def rewrite_value(builder: ModuleBuilder, value: ComposeValue, variable: str = "") -> Text:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from gitmesh.composefile.common.ledger import DraftedAs, ImportAnswer, Topic
 from gitmesh.composefile.common.previous_import import entry_of
 from gitmesh.composefile.common.value import scalars
-from gitmesh.composefile.common.words import SecretOrigin, secret_origin
 from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.emit.unshared_logins import unshared_logins
 from gitmesh.composefile.secrets.reused_values import admin_and_server_passwords, mail_passwords
 from gitmesh.composefile.secrets.secret import ComposeSecret
+from gitmesh.credentials.words import SecretOrigin, secret_origin
 
 _SHARED = (
     "these variables had the same value and both use `{}`, so anyone who can sign in knows the server's "

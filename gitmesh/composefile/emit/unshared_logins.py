@@ -13,7 +13,8 @@ from gitmesh.composefile.common.services import image_of, is_store, short_image
 from gitmesh.composefile.common.texts import requirements_read
 from gitmesh.composefile.common.value import ComposeValue, command_line, scalars
 from gitmesh.composefile.common.variable_stems import Stems, stem
-from gitmesh.composefile.common.words import (
+from gitmesh.composefile.emit.builder import ModuleBuilder
+from gitmesh.credentials.words import (
     any_of,
     is_password,
     may_hold_host,
@@ -21,7 +22,6 @@ from gitmesh.composefile.common.words import (
     names_initial_user,
     words,
 )
-from gitmesh.composefile.emit.builder import ModuleBuilder
 
 
 def unshared_logins(builder: ModuleBuilder) -> dict[str, str]:

@@ -21,7 +21,16 @@ from gitmesh.composefile.common.texts import (
     requirements_read,
 )
 from gitmesh.composefile.common.value import UNSET, UNSET_PATTERN, ComposeValue, unset_mark
-from gitmesh.composefile.common.words import (
+from gitmesh.composefile.emit.builder import ModuleBuilder
+from gitmesh.composefile.emit.rewrite import rewrite_value
+from gitmesh.composefile.secrets.file_variables import FILE_AFFIX, FILE_VARIABLES_KEY
+from gitmesh.core.definition.containers import named_paths
+from gitmesh.core.model.file_formats import UnwritableError, write_env, write_environment
+from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.paths import is_at_or_below
+from gitmesh.core.model.reference import Ref, Text, references, with_placeholders
+from gitmesh.credentials.patterns import ARGUMENTS, PASSWORD_OPTIONS
+from gitmesh.credentials.words import (
     SecretOrigin,
     is_reference,
     is_secret,
@@ -30,15 +39,6 @@ from gitmesh.composefile.common.words import (
     needs_value,
     to_module_name,
 )
-from gitmesh.composefile.emit.builder import ModuleBuilder
-from gitmesh.composefile.emit.rewrite import rewrite_value
-from gitmesh.composefile.secrets.file_variables import FILE_AFFIX, FILE_VARIABLES_KEY
-from gitmesh.composefile.secrets.patterns import ARGUMENTS, PASSWORD_OPTIONS
-from gitmesh.core.definition.containers import named_paths
-from gitmesh.core.model.file_formats import UnwritableError, write_env, write_environment
-from gitmesh.core.model.mesh import Json
-from gitmesh.core.model.paths import is_at_or_below
-from gitmesh.core.model.reference import Ref, Text, references, with_placeholders
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
 _SHELL_QUESTION = "does the image include `sh`?"

@@ -15,7 +15,7 @@ from gitmesh.composefile.common.value import (
     blank_unset,
     unset_mark,
 )
-from gitmesh.composefile.common.words import is_secret, is_variable_name
+from gitmesh.credentials.words import is_secret, is_variable_name
 
 _START = re.compile(r"\$(?:(\$)|([A-Za-z_][A-Za-z0-9_]*)|(\{))")
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")

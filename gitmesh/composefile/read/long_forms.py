@@ -18,7 +18,7 @@ from gitmesh.composefile.common.value import (
     blank_unset,
     scalars,
 )
-from gitmesh.composefile.common.words import is_port
+from gitmesh.credentials.words import is_port
 
 Problems = list[ComposeProblem]
 _PORT = re.compile(

@@ -15,10 +15,10 @@ from msgspec.structs import replace
 
 from gitmesh.composefile.common.grouping import group_by_key
 from gitmesh.composefile.common.value import UNSET, ComposeValue
-from gitmesh.composefile.common.words import WORD_LISTS, words
 from gitmesh.composefile.read.load import Project
 from gitmesh.composefile.read.long_forms import was_relative
 from gitmesh.composefile.read.mount_kinds import MountSource, classify_running_source, classify_source
+from gitmesh.credentials.words import WORD_LISTS, words
 
 _PERSISTENT = ("directory", "access")
 

@@ -8,8 +8,8 @@ from pathlib import Path, PurePosixPath
 from msgspec import Struct
 
 from gitmesh.composefile.common.value import UNSET, blank_unset
-from gitmesh.composefile.common.words import WORD_LISTS, is_cache, words
 from gitmesh.core.model.paths import is_at_or_below
+from gitmesh.credentials.words import WORD_LISTS, is_cache, words
 
 CLOCK = ("/etc/localtime", "/etc/timezone")
 _SYSTEM = WORD_LISTS["system"]

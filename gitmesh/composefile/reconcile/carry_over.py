@@ -17,10 +17,10 @@ from msgspec.structs import replace
 from gitmesh.composefile.common.ledger import Disposition, DraftedAs, Ledger, LedgerEntry, Topic
 from gitmesh.composefile.common.previous_import import FOLDERS, repository_of, section
 from gitmesh.composefile.common.value import ComposeLine
-from gitmesh.composefile.common.words import to_module_name
 from gitmesh.composefile.emit.module import ModuleDraft
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json
+from gitmesh.credentials.words import to_module_name
 from gitmesh.images import facts_of
 
 Keys = tuple[str, ...]

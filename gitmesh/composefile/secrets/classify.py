@@ -10,7 +10,6 @@ from gitmesh.composefile.common.ledger import Ledger
 from gitmesh.composefile.common.previous_import import section
 from gitmesh.composefile.common.requirement_names import NameAllocator
 from gitmesh.composefile.common.services import container_names, host_names
-from gitmesh.composefile.common.words import looks_generated
 from gitmesh.composefile.read.load import Project
 from gitmesh.composefile.secrets.collect import Secrets, collect_secrets, find_suspected_secrets
 from gitmesh.composefile.secrets.database_passwords import (
@@ -19,6 +18,7 @@ from gitmesh.composefile.secrets.database_passwords import (
 )
 from gitmesh.composefile.secrets.file_variables import normalise_file_variables
 from gitmesh.core.model.mesh import Json
+from gitmesh.credentials.words import looks_generated
 
 
 def classify_secrets(

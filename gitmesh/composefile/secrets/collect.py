@@ -24,7 +24,15 @@ from gitmesh.composefile.common.value import (
     scalars,
     unset_mark,
 )
-from gitmesh.composefile.common.words import (
+from gitmesh.composefile.read.load import Project, secret_env_value
+from gitmesh.composefile.read.mount_kinds import read_small_text
+from gitmesh.composefile.secrets.public_values import public_values
+from gitmesh.composefile.secrets.reused_values import reused_external_secrets
+from gitmesh.composefile.secrets.secret import ComposeSecret, unset_variable
+from gitmesh.composefile.secrets.suspected import suspected_secrets
+from gitmesh.core.model.reference import Text, references
+from gitmesh.credentials import patterns
+from gitmesh.credentials.words import (
     PUBLIC_KEY,
     URL_CREDENTIAL,
     SecretOrigin,
@@ -40,14 +48,6 @@ from gitmesh.composefile.common.words import (
     secret_origin,
     words,
 )
-from gitmesh.composefile.read.load import Project, secret_env_value
-from gitmesh.composefile.read.mount_kinds import read_small_text
-from gitmesh.composefile.secrets import patterns
-from gitmesh.composefile.secrets.public_values import public_values
-from gitmesh.composefile.secrets.reused_values import reused_external_secrets
-from gitmesh.composefile.secrets.secret import ComposeSecret, unset_variable
-from gitmesh.composefile.secrets.suspected import suspected_secrets
-from gitmesh.core.model.reference import Text, references
 
 _ADDRESS = re.compile(
     rf"(?P<head>[A-Za-z][A-Za-z0-9+.-]{{0,63}}://[^:/@\s]*:)(?P<value>{URL_CREDENTIAL})(?=@)"

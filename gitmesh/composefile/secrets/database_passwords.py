@@ -13,7 +13,12 @@ from gitmesh.composefile.common.requirement_names import requirement_uses
 from gitmesh.composefile.common.services import container_names, host_names, is_store
 from gitmesh.composefile.common.value import UNSET, ComposeValue, scalars, unset_mark
 from gitmesh.composefile.common.variable_stems import Stems, stem
-from gitmesh.composefile.common.words import (
+from gitmesh.composefile.read.load import Project
+from gitmesh.composefile.read.mount_index import index_mounts
+from gitmesh.composefile.read.mounted_texts import mounted_texts
+from gitmesh.composefile.secrets.reused_values import DATABASE_WORD
+from gitmesh.core.model.mesh import Json
+from gitmesh.credentials.words import (
     any_of,
     holds_user,
     is_password,
@@ -22,11 +27,6 @@ from gitmesh.composefile.common.words import (
     to_module_name,
     words,
 )
-from gitmesh.composefile.read.load import Project
-from gitmesh.composefile.read.mount_index import index_mounts
-from gitmesh.composefile.read.mounted_texts import mounted_texts
-from gitmesh.composefile.secrets.reused_values import DATABASE_WORD
-from gitmesh.core.model.mesh import Json
 
 _SUPERUSERS = {
     "POSTGRES_PASSWORD": "postgres",

@@ -9,8 +9,8 @@ import re
 from enum import Enum, auto
 from pathlib import PurePosixPath
 
-from gitmesh.composefile.common.words import is_secret
-from gitmesh.composefile.secrets.patterns import BYTES
+from gitmesh.credentials.patterns import BYTES
+from gitmesh.credentials.words import is_secret
 
 
 class Syntax(Enum):

@@ -7,9 +7,9 @@ import re
 from gitmesh.composefile.common.previous_import import EXTENSION_KEY
 from gitmesh.composefile.common.services import image_of
 from gitmesh.composefile.common.value import UNSET, scalars
-from gitmesh.composefile.common.words import is_secret, last_word, words
 from gitmesh.composefile.read.load import Project
 from gitmesh.core.model.image_versions import tag_of
+from gitmesh.credentials.words import is_secret, last_word, words
 
 _VERSION_WORDS = frozenset(("VERSION", "COMMIT", "REVISION", "REV", "TAG"))
 _HASH_WORDS = frozenset(("SHA", "HASH", "REF"))

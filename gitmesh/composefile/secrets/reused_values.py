@@ -6,7 +6,8 @@ import re
 from collections.abc import Collection
 
 from gitmesh.composefile.common.value import UNSET
-from gitmesh.composefile.common.words import (
+from gitmesh.composefile.read.load import Project
+from gitmesh.credentials.words import (
     SecretOrigin,
     is_external_key,
     is_password,
@@ -16,7 +17,6 @@ from gitmesh.composefile.common.words import (
     secret_origin,
     words,
 )
-from gitmesh.composefile.read.load import Project
 
 DATABASE_WORD = re.compile(r"(?i)db|database|postgres|sql|maria|(?<![a-z])pg|schema|datasource|redis|valkey")
 _MAIL_WORD = re.compile(r"(?i)mail|smtp|imap|postfix")

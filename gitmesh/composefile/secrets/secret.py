@@ -6,10 +6,10 @@ import re
 from dataclasses import dataclass, field
 
 from gitmesh.composefile.common.value import UNSET, UNSET_PATTERN, ComposeLine
-from gitmesh.composefile.common.words import SecretOrigin, is_secret, rotation_mode_of
 from gitmesh.core.contract.values import DEFAULT_SECRET_LENGTH
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.reference import Ref, Text
+from gitmesh.credentials.words import SecretOrigin, is_secret, rotation_mode_of
 
 _HEX = re.compile(r"(?=.*[a-f])(?=.*[0-9])[0-9a-f]{16,512}")
 _BASE64 = re.compile(

@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection, Iterator
 
 from gitmesh.composefile.common.value import UNSET
-from gitmesh.composefile.common.words import KEY_FILE, WORD_LISTS, is_secret, last_word, words
+from gitmesh.credentials.words import KEY_FILE, WORD_LISTS, is_secret, last_word, words
 
 _SHORTEST = 4
 _SETTING = re.compile(

@@ -227,8 +227,8 @@ class ProviderOption(Struct, frozen=True):
 class Fix(PartialStruct, frozen=True):
     """One way to fix a refusal: advice, and optionally the command or edits that apply it.
 
-    `types` holds the JSON Schemas of its placeholders. Set `types` and `cost` only if `report.fixes` cannot
-    infer them from the command.
+    `types` holds the JSON Schemas of its placeholders. Set `types` and `cost` only if
+    `report.refusals.fixes` cannot infer them from the command.
     """
 
     NOT_COMPARED = ("edits", "types", "option", "is_spelling_guess")

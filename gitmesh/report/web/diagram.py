@@ -7,10 +7,10 @@ from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
-from gitmesh.report.services import Service
-from gitmesh.report.states import DOWN, HEALTHY
-from gitmesh.report.status import FAILED, ROLLED_BACK
-from gitmesh.report.wording import pluralize
+from gitmesh.assess.services import Service
+from gitmesh.assess.states import DOWN, HEALTHY
+from gitmesh.assess.status import FAILED, ROLLED_BACK
+from gitmesh.text.wording import pluralize
 
 MAX_BOXES = 7
 BROKEN_STATES = (FAILED, DOWN, ROLLED_BACK)

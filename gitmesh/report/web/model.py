@@ -6,12 +6,12 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
+from gitmesh.assess.history import HistoryEntry
+from gitmesh.assess.overview import Overview
 from gitmesh.core.model.record import Record
 from gitmesh.core.plan.mesh_plan import MeshPlan
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.repo.git.log import Commit
-from gitmesh.report.history import HistoryEntry
-from gitmesh.report.overview import Overview
 
 MAX_HISTORY = 10
 """The number of entries on a service's page."""

@@ -14,32 +14,33 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from msgspec.structs import replace
 
 from gitmesh import __version__
+from gitmesh.assess import what_if
+from gitmesh.assess.backups import backups_are_off, backups_of, format_size
+from gitmesh.assess.causes import Cause, fold_causes, subject_node
+from gitmesh.assess.health_warnings import health_warnings
+from gitmesh.assess.hint import Hint
+from gitmesh.assess.history import SHORT_COMMIT, HistoryEntry, with_outcomes
+from gitmesh.assess.newer_images import image_notes
+from gitmesh.assess.overview import deploy_progress, describe_cause, suggested_commands, without_commands
+from gitmesh.assess.replicas import by_copy
+from gitmesh.assess.services import Service, group_by_environment, services_of
+from gitmesh.assess.states import TONES
+from gitmesh.assess.status import collapse_remarks
+from gitmesh.assess.uses import describe_losses
 from gitmesh.core.model.condition import Condition, Severity
 from gitmesh.core.model.container_settings import Setting, settings_of
 from gitmesh.core.model.ids import assignment_of, module_of
 from gitmesh.core.plan.requirement_values import operator_facts
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.explanation import Explanation, explain_choices
-from gitmesh.report import plan, what_if
-from gitmesh.report.backups import backups_are_off, backups_of, format_size
-from gitmesh.report.causes import Cause, fold_causes, subject_node
-from gitmesh.report.graph import build_graph
-from gitmesh.report.health_warnings import health_warnings
-from gitmesh.report.hint import Hint
-from gitmesh.report.history import SHORT_COMMIT, HistoryEntry, with_outcomes
-from gitmesh.report.newer_images import image_notes
-from gitmesh.report.nodes import capacity_figures
-from gitmesh.report.overview import deploy_progress, describe_cause, suggested_commands, without_commands
-from gitmesh.report.plan_values import ValueFilter
-from gitmesh.report.replicas import by_copy
-from gitmesh.report.safe import safe
-from gitmesh.report.services import Service, group_by_environment, services_of
-from gitmesh.report.states import TONES
-from gitmesh.report.status import collapse_remarks
-from gitmesh.report.uses import describe_losses
+from gitmesh.report.explain.graph import build_graph
+from gitmesh.report.plans import plan
+from gitmesh.report.plans.values import ValueFilter
+from gitmesh.report.status.nodes import capacity_figures
 from gitmesh.report.web.diagram import diagram_boxes, unhealthy_first
 from gitmesh.report.web.model import MAX_HISTORY, MeshSnapshot
-from gitmesh.report.wording import in_utc, join_with_and, pluralize
+from gitmesh.text.safe import safe
+from gitmesh.text.wording import in_utc, join_with_and, pluralize
 
 PAGE_FOLDERS = {"services": "service.html", "nodes": "node.html", "deploys": "deploy.html"}
 """The template of the pages in each folder."""

@@ -12,8 +12,8 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.status.mail import MailDestination
 from gitmesh.app.status.notify import WebhookDestination, notified_of, notify
 from gitmesh.app.status.webhook import DeliveryFailure
+from gitmesh.assess.notices import NOTICE_TIMING, OpenProblems
 from gitmesh.core.model.notices import DueNotices, NoticeHistory
-from gitmesh.report.notices import NOTICE_TIMING, OpenProblems
 from gitmesh.trust.secret import Secret
 from tests.webhook import serving_webhook
 

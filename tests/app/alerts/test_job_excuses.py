@@ -8,12 +8,12 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.app.alerts import job, probes
+from gitmesh.assess import findings
+from gitmesh.assess.incidents import SETTLING_SECONDS, open_incidents
+from gitmesh.assess.overview import Overview
+from gitmesh.assess.watchlist import GIT, WatchedSite, Watchlist, sites_of
 from gitmesh.core.model.condition import Reason, Severity
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
-from gitmesh.report import findings
-from gitmesh.report.incidents import SETTLING_SECONDS, open_incidents
-from gitmesh.report.overview import Overview
-from gitmesh.report.watchlist import GIT, WatchedSite, Watchlist, sites_of
 from tests.app.waiting.scripted_nodes import failed, node, runs, status, waiting
 
 SHOP, NAME, EDGE = "shop@athens", "shop.example.org", "10.7.0.13"

@@ -7,8 +7,8 @@ from unittest.mock import Mock
 import pytest
 
 from gitmesh.app.alerts.probes import Approach, Baseline, ProbeResults, probe
+from gitmesh.assess.watchlist import WatchedSite, Watchlist
 from gitmesh.host.node.port_probe import Reply
-from gitmesh.report.watchlist import WatchedSite, Watchlist
 
 NAME, EDGE = "shop.example.org", "10.7.0.13"
 SHOP = WatchedSite(f"https://{NAME}", "shop@athens", "caddy@delphi", EDGE)

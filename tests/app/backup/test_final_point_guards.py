@@ -6,6 +6,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.assess.backups import removed_applications
 from gitmesh.core.data.removed_backups import next_removed_backups
 from gitmesh.core.model.backup import RemovedState
 from gitmesh.core.resolve.final_points import with_final_points
@@ -13,7 +14,6 @@ from gitmesh.host.backup.restic import BackupError, Repository
 from gitmesh.host.pull.backups import final_backup
 from gitmesh.host.pull.steps.fetch import fetch
 from gitmesh.host.pull.steps.verify import verify
-from gitmesh.report.backups import removed_applications
 from tests.app.backup_site import NOTES, PREVIEW, STAGE, WIKI, site  # noqa: F401 - a fixture
 
 # ruff: noqa: F811 - fixtures

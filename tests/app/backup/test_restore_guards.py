@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from gitmesh.app.backup.restore_point import _absent_nodes
 from gitmesh.app.waiting.await_restore import is_running
+from gitmesh.assess.status import MeshStatus, NodeStatus
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.host.backup.point_source import PointSource
 from gitmesh.host.backup.restic import BackupError, Repository
 from gitmesh.host.data.drivers.base import TransferError
-from gitmesh.report.status import MeshStatus, NodeStatus
 from tests.app.backup_site import DIARY, NOTES, SHOP, STAGE, STORAGE_PASSWORD, WIKI, site  # noqa: F401 - a fixture
 from tests.world import git
 

@@ -7,8 +7,8 @@ import pytest
 from gitmesh.app.checks.credential_forms import find_credentials
 from gitmesh.app.checks.plaintext_passwords import find_exposures
 from gitmesh.catalogue.bundled import release_files
+from gitmesh.credentials.masking import looks_secret, mask_credentials
 from gitmesh.repo.load.commit import load
-from gitmesh.report.masking import looks_secret, mask_credentials
 
 RANDOM = "q7Zx2Lw9Vb4Nk8Rt3Hy6Jm1P"
 HEX = "9f86d081884c7d659a2feaa0c55ad015"

@@ -8,8 +8,8 @@ from gitmesh.app.forge_setup.node_progress import NodeProgress
 from gitmesh.app.forge_setup.switch_goal import SwitchStage
 from gitmesh.app.waiting.await_deployment import Outcome, outcome_of
 from gitmesh.app.waiting.sync_rounds import Round, _relevant_causes
+from gitmesh.assess.status import MeshStatus, NodeStatus
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
-from gitmesh.report.status import MeshStatus, NodeStatus
 
 STARTING = Condition("web@delphi", Reason.STARTING, "")
 UNHEALTHY = Condition("web@delphi", Reason.UNHEALTHY, "", Severity.FAILED)

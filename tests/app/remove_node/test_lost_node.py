@@ -16,13 +16,13 @@ from gitmesh.app.remote.ssh import HostDownError
 from gitmesh.app.remote.waker import Waker
 from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.notices import problems_in
+from gitmesh.assess.overview import Overview
 from gitmesh.core.model.backup import CREDENTIAL, DAY, hand_command
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.host.adapters.base import BackendDownError, RejectedError
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.pull.backups.mesh_backup import MeshBackup
-from gitmesh.report.notices import problems_in
-from gitmesh.report.overview import Overview
 from gitmesh.vault.local_reveal import UnknownSecretError
 from tests.cli.commands.backup_setup import MODULE, backup, declared, deploy, gitmesh
 from tests.cli.commands.test_restore_copy import postgres_on, secret, settle, stop_daemons  # noqa: F401 - a fixture

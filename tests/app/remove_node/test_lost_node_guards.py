@@ -19,14 +19,14 @@ from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.remove_node.waits import RemovalWaits
 from gitmesh.app.status.mesh_status import fetch_with_reports
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.missing_data import with_restore_advice
+from gitmesh.assess.notices import problems_in
+from gitmesh.assess.overview import Overview
+from gitmesh.assess.status import MeshStatus, NodeStatus
 from gitmesh.core.model.backup import BackupReport, BackupStatus, Point
 from gitmesh.core.model.codec import decode
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.record import Record
-from gitmesh.report.missing_data import with_restore_advice
-from gitmesh.report.notices import problems_in
-from gitmesh.report.overview import Overview
-from gitmesh.report.status import MeshStatus, NodeStatus
 from tests.cli.commands.backup_setup import MODULE, URL, backup, deploy
 from tests.cli.mesh_setup import gitmesh
 from tests.world import World, git

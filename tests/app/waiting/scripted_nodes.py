@@ -3,8 +3,8 @@
 from msgspec.structs import replace
 
 from gitmesh.app.workspace.local_git import git_output
+from gitmesh.assess.status import MeshStatus, NodeStatus
 from gitmesh.core.model.condition import Condition, Severity
-from gitmesh.report.status import MeshStatus, NodeStatus
 
 SEQ, APPROVED = 7, 1_800_000_000
 ROUND_SECONDS = 20

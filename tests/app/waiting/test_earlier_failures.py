@@ -10,11 +10,11 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.waiting.await_deployment import Outcome, await_deployment
 from gitmesh.app.waiting.await_service import await_service
 from gitmesh.app.waiting.sync_rounds import Goal
+from gitmesh.assess.overview import suggested_commands
+from gitmesh.assess.status import MeshStatus, NodeStatus
 from gitmesh.core.model.condition import Condition, Reason, Severity, with_start_times
 from gitmesh.core.model.frozen_text import format_failed_job
 from gitmesh.repo.load.commit import load
-from gitmesh.report.overview import suggested_commands
-from gitmesh.report.status import MeshStatus, NodeStatus
 from tests.cli.small_mesh import FILES
 
 SHOP, APPROVED, OLD = "shop@athens", 9000, 1000

@@ -19,14 +19,14 @@ from gitmesh.app.waiting.await_restore import await_restore
 from gitmesh.app.waiting.await_service import await_service
 from gitmesh.app.waiting.sync_rounds import Goal
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.expiry import Expiry
+from gitmesh.assess.status import Use
 from gitmesh.cli.output.sync import sync_with_progress
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
 from gitmesh.core.model.frozen_text import format_failed_job
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.transfer import TransferPhase, restore_id
 from gitmesh.repo.git.run import RemoteError
-from gitmesh.report.expiry import Expiry
-from gitmesh.report.status import Use
 from tests.app.publish.team import Team
 from tests.app.waiting.scripted_nodes import APPROVED, SEQ, ScriptedNodes, failed, node, runs, status, waiting
 from tests.cli.small_mesh import FILES

@@ -11,12 +11,13 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.remove_node.waits import RemovalWaits
 from gitmesh.app.waiting.await_deployment import Outcome, outcome_of
 from gitmesh.app.waiting.sync_rounds import Goal, Round, _relevant_causes
+from gitmesh.assess.causes import Cause, causes_of
+from gitmesh.assess.overview import Overview
+from gitmesh.assess.serving import serving_versions
+from gitmesh.assess.status import MeshStatus, NodeStatus, Use
 from gitmesh.cli.output.sync import describe_verdict
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
-from gitmesh.report.causes import Cause, causes_of
-from gitmesh.report.overview import Overview, render
-from gitmesh.report.serving import serving_versions
-from gitmesh.report.status import MeshStatus, NodeStatus, Use
+from gitmesh.report.status.mesh import render
 
 STARTING = Condition("web@athens", Reason.STARTING, "")
 HELD = Condition("web@thebes", Reason.AWAITS_ROLLOUT, "")

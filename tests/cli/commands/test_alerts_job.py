@@ -17,14 +17,14 @@ from msgspec.structs import replace
 
 from gitmesh.app.alerts import job, probes
 from gitmesh.app.errors import CommandError
+from gitmesh.assess.notices import NOTICE_TIMING
+from gitmesh.assess.watchlist import WatchedSite, Watchlist
 from gitmesh.core.model.backup import BackupReport, BackupStatus
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.declaration import ConsumerSpec, ProvisionSpec
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
 from gitmesh.host.providers.full_servers import describe_reached_limit
 from gitmesh.repo.git.run import run_git
-from gitmesh.report.notices import NOTICE_TIMING
-from gitmesh.report.watchlist import WatchedSite, Watchlist
 from tests.cli.commands.alert_setup import Network, job_environment, simulated_network
 from tests.cli.commands.test_status import ReportMailbox
 from tests.cli.mesh_setup import gitmesh

@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from gitmesh import explain
 from gitmesh.cli.main import cli
 from gitmesh.core.model.refusal import Code
-from gitmesh.report import page
+from gitmesh.report.explain import page
 from tests.cli.context import context_of
 from tests.real import PROJECT
 from tests.rules import rules

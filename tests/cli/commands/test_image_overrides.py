@@ -13,11 +13,11 @@ from gitmesh.app.edits.restore_request import copy_images
 from gitmesh.app.images import promotion
 from gitmesh.app.images.updates import running_images
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.status import NodeStatus
 from gitmesh.cli.output.sync import SyncOutput
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import tag_of
-from gitmesh.report.status import NodeStatus
 from tests.cli.commands.test_rollback import changed_since, deploy, replace_text, roll_back
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import gitmesh

@@ -17,9 +17,9 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.app.status.notify import notify
+from gitmesh.assess.notices import NOTICE_TIMING, OpenProblems
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.repo.git.run import run_git
-from gitmesh.report.notices import NOTICE_TIMING, OpenProblems
 from gitmesh.trust.documents import ApplyFailure, ReportedWait
 from tests.ci.launchers import write_launcher
 from tests.cli.commands.test_status import ReportMailbox

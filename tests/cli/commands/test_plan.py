@@ -29,8 +29,8 @@ from gitmesh.core.plan.shared_files import AffectedAssignment, SharedChange, sha
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.catalogues import digest
 from gitmesh.repo.load.commit import load
-from gitmesh.report.plan import as_json, as_text, as_tree
-from gitmesh.report.plan_markdown import as_markdown
+from gitmesh.report.plans.plan import as_json, as_text, as_tree
+from gitmesh.report.plans.plan_markdown import as_markdown
 from tests.cli.small_mesh import FILES, commit, git, write_mesh
 from tests.core.plan.test_mesh_plan import GONE, INITIAL, PLACE, planned, resolved
 from tests.real import PROJECT

@@ -78,7 +78,7 @@ def test_list_has_one_row(calls, name):
 
 
 def test_a_service_without_reporting_nodes_is_down(shop, calls, monkeypatch):
-    monkeypatch.setattr("gitmesh.report.report_summary.SILENT_AFTER_SECONDS", -1)
+    monkeypatch.setattr("gitmesh.assess.report_summary.SILENT_AFTER_SECONDS", -1)
     done = gitmesh("status", "shop", "--format=json")
     (service,) = validated_json("status", done)["replicated"]
     assert (done.exit_code, service["state"], service["missing"]) == (1, "down", COPIES)

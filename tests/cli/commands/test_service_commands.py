@@ -18,13 +18,14 @@ from gitmesh.app.errors import UsageError
 from gitmesh.app.remote.access import HERE, Route
 from gitmesh.app.services import fresh_reports
 from gitmesh.app.status.mesh_status import PublishedMesh
+from gitmesh.assess.what_if import loss_of
 from gitmesh.cli.output import progress
 from gitmesh.core.model import codec
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.record import Record
 from gitmesh.host.node.home import BusyError
 from gitmesh.host.operate.restart import RestartOutcome
-from gitmesh.report.what_if import loss_of, render
+from gitmesh.report.status.what_if import render
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import gitmesh
 from tests.host.settled_mesh import origin_offline

@@ -16,11 +16,11 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.app.status.mesh_status import fetch_with_reports
+from gitmesh.assess.expiry import Expiry
+from gitmesh.assess.overview import Overview
+from gitmesh.assess.status import MeshStatus, NodeStatus, group_remarks
 from gitmesh.assets import asset
-from gitmesh.report.expiry import Expiry
-from gitmesh.report.node_details import node_lines
-from gitmesh.report.overview import Overview
-from gitmesh.report.status import MeshStatus, NodeStatus, group_remarks
+from gitmesh.report.status.node_details import node_lines
 from gitmesh.trust.document_bytes import read_signed, sign_document
 from gitmesh.trust.documents import ApplyFailure, Report
 from gitmesh.trust.keys import raw_signing_key

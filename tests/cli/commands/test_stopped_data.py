@@ -20,6 +20,7 @@ from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.waiting.await_restore import is_running
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.backups import backups_of, removed_applications
 from gitmesh.core.model.backup import DAY
 from gitmesh.core.plan.transfer_plan import transfer_steps
 from gitmesh.fsops import RootDir
@@ -31,7 +32,7 @@ from gitmesh.host.node.state import StateStore
 from gitmesh.host.pull.backups import application_backup
 from gitmesh.host.pull.backups.mesh_backup import MeshBackup
 from gitmesh.host.pull.steps import apply
-from gitmesh.report.backups import backup_summary, backups_of, removed_applications
+from gitmesh.report.status.backups import backup_summary
 from gitmesh.trust.secret import Secret
 from tests.cli.commands.backup_setup import APP, DATA, backup, deploy, gitmesh, run_on
 from tests.cli.commands.backup_setup import MODULE as NOTES

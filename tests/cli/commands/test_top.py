@@ -13,9 +13,9 @@ import pytest
 
 from gitmesh.app.remote.access import DEMO_MARKER
 from gitmesh.core.model.live_usage import ConsumerUsage, ContainerUsage, DatabaseUsage, NodeUsage
-from gitmesh.report import json as as_json
+from gitmesh.report.refusals import json as as_json
 from gitmesh.report.screen import PIPE
-from gitmesh.report.top import only_about, top_lines
+from gitmesh.report.status.top import only_about, top_lines
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import gitmesh
 from tests.world import NODES, World

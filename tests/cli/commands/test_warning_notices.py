@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.assess.notices import NOTICE_TIMING
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.node_warning import NodeWarning, WarningKind
-from gitmesh.report.notices import NOTICE_TIMING
 from tests.cli.commands import test_alerts_job
 from tests.cli.commands.test_notify import run_notify
 from tests.cli.commands.test_status import ReportMailbox

@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.composefile.common.ledger import Disposition
-from gitmesh.composefile.common.words import random_words
 from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.read.load import load
 from gitmesh.composefile.reconcile.merge_edits import initial_files, reimport_files
+from gitmesh.credentials.words import random_words
 from tests.composefile.drafts import (
     AnyImageRegistry,
     draft_compose,

@@ -11,7 +11,7 @@ from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.deploy.content import RECORD_PATH, build_deploy_files
 from gitmesh.deploy.oversized import describe_oversized
-from gitmesh.report.plan import as_json, heading
+from gitmesh.report.plans.plan import as_json, heading
 from tests.core.plan.edited_mesh import ASSIGNMENT, MESH, merged, resolved
 from tests.core.random_edits import edit_sequence
 

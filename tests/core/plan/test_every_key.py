@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from gitmesh.assets import asset
-from gitmesh.report.plan import as_json, heading
+from gitmesh.report.plans.plan import as_json, heading
 from tests.core.plan.edited_mesh import plan_between
 
 SECTIONS = yaml.safe_load(Path(__file__).with_name("every_key.yaml").read_text())

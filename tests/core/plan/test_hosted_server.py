@@ -7,7 +7,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.hashes import SHA256
 
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from gitmesh.report.plan import as_json, as_summary
+from gitmesh.report.plans.plan import as_json, as_summary
 from tests.core.replicated import SHOP, accepted, shop_file
 from tests.core.resolve.test_hosted_servers import AUTHORITY, PROVIDER, hosted_mesh
 from tests.host.hosted_postgres import issue

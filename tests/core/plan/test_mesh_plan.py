@@ -10,8 +10,8 @@ from gitmesh.core.plan.mesh_plan import MeshPlan, SecretPlan, plan_mesh
 from gitmesh.core.plan.node_plan import RequestedVersion, renewal_step
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
-from gitmesh.report.plan import as_text
-from gitmesh.report.plan_markdown import as_markdown
+from gitmesh.report.plans.plan import as_text
+from gitmesh.report.plans.plan_markdown import as_markdown
 from tests.cli.small_mesh import FILES
 
 GITEA, MODULE = "assignments/athens/gitea.yaml", "modules/gitea/module.yaml"

@@ -5,7 +5,7 @@ import pytest
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.risks import RiskKind
-from gitmesh.report.plan import as_json
+from gitmesh.report.plans.plan import as_json
 from tests.core.plan.edited_mesh import APP, ASSIGNMENT, MESH, merged, plan_between, resolved, with_route
 
 ROUTED = with_route({"web.sign-in": True, "web.groups": ["staff"], "web.allow": ["192.0.2.0/24"]})

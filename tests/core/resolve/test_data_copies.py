@@ -12,7 +12,7 @@ from gitmesh.core.declare.inputs import digest_inputs
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from gitmesh.report.plan import as_json
+from gitmesh.report.plans.plan import as_json
 from tests.cli.commands.backup_setup import MODULE
 from tests.core.commit_sequence import declared, resolve_next
 from tests.core.resolve.test_transfers import START, deploy

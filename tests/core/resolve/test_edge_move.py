@@ -13,8 +13,8 @@ from gitmesh.core.model.relay import RELAY_PORT, RELAYED_BY, RelaySpec
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.public_changes import PublicChange, PublicKind
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.report.plan import outline
-from gitmesh.report.plan_risks import describe_public_changes
+from gitmesh.report.plans.plan import outline
+from gitmesh.report.plans.risks import describe_public_changes
 from tests.core.data.histories import BASE, NODES
 from tests.core.resolve.test_routes import APP, assignment, base, resolved
 

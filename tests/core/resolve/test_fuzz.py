@@ -10,7 +10,7 @@ from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
-from gitmesh.report.terminal import render
+from gitmesh.report.refusals.terminal import render
 from tests.cases.support import HERE, mesh_files
 
 BASE = mesh_files(HERE / "resolved" / "the-base")

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from gitmesh.app.add.alerts import AlertSetup
 from gitmesh.app.edits.assign import AssignOptions
 from gitmesh.app.nodes.site import Site
+from gitmesh.assess.service_facts import service_facts
 from gitmesh.assets import asset
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs, select_nodes
@@ -38,8 +39,7 @@ from gitmesh.host.pull import running_edge
 from gitmesh.host.pull.reporting import surroundings
 from gitmesh.host.runtimes.guard.port_rules import usable_ports
 from gitmesh.repo.load.commit import load
-from gitmesh.report.plan_risks import describe_public_changes
-from gitmesh.report.service_facts import service_facts
+from gitmesh.report.plans.risks import describe_public_changes
 from gitmesh.trust.secret import Secret
 from tests.core.replicated import declared_specs
 from tests.core.resolve.test_routes import GATE, GATE_FILE, assignment, base

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from gitmesh.assess.what_if import loss_of
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.data.orphans import purge_warning
 from gitmesh.core.data.receipts import receipt_of
@@ -11,7 +12,6 @@ from gitmesh.core.model.record import DataOrigin, Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import Endpoint, Storage, TransferPhase, TransferProgress, replaced_paths
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from gitmesh.report.what_if import loss_of
 from tests.cases.support import HERE
 from tests.core.commit_sequence import (
     AT_SPARTA,

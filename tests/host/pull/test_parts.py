@@ -6,6 +6,8 @@ import msgspec
 import pytest
 
 from gitmesh.app.status.mesh_status import collect_status, fetch_published
+from gitmesh.assess.service_facts import service_facts
+from gitmesh.assess.uses import uses_of
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.frozen_text import has_verification_code
 from gitmesh.core.model.record import Record
@@ -14,8 +16,6 @@ from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.runtimes.base import hosts_path
 from gitmesh.host.runtimes.podman import with_quadlet
-from gitmesh.report.service_facts import service_facts
-from gitmesh.report.uses import uses_of
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.documents import node_ref, shard_ref
 from gitmesh.trust.errors import VerificationReason

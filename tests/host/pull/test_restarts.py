@@ -9,6 +9,7 @@ import jsonschema_rs
 import pytest
 
 from gitmesh.app.status.mesh_status import collect_status, fetch_with_reports
+from gitmesh.assess.overview import Overview
 from gitmesh.assets import asset
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.health import Health, HealthState
@@ -17,7 +18,6 @@ from gitmesh.host.pull.extra_pulls import follow_up_delay
 from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.host.pull.reporting.metrics import write_metrics
 from gitmesh.host.pull.steps import apply
-from gitmesh.report.overview import Overview
 from gitmesh.report.web.pages import SiteRenderer
 from tests.cli.mesh_setup import gitmesh
 from tests.host.pull.test_outcomes import MODULE, release

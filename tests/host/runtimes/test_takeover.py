@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.assess.from_format1 import describe_wait
 from gitmesh.core.adopt.inspect_output import MountPoint, PublishedPort, RunningContainer
 from gitmesh.core.model.condition import Condition, Reason, Severity, with_start_times
 from gitmesh.core.model.declaration import ProvisionSpec
@@ -22,7 +23,6 @@ from gitmesh.host.pull.reporting import to_format1
 from gitmesh.host.pull.reporting.conditions import apply_conditions, merge_errors
 from gitmesh.host.pull.steps import provide
 from gitmesh.host.runtimes import foreign_containers
-from gitmesh.report.from_format1 import describe_wait
 from tests.host.sample_declaration import DECLARATION, STORE, VALUES
 
 pytestmark = pytest.mark.rule("E6", "G10")

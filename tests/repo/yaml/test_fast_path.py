@@ -45,7 +45,7 @@ def test_disputed_syntax_is_refused_without_ryaml(monkeypatch, text):
 
 
 def test_bundled_word_lists_are_the_same_without_ryaml(monkeypatch):
-    text = (PROJECT / "gitmesh/composefile/common/words.yaml").read_text()
+    text = (PROJECT / "gitmesh/credentials/words.yaml").read_text()
     expected = pytest.importorskip("ryaml").loads(text)
     monkeypatch.setattr(document, "_load_fast", None)
     assert strictly_equal(document.load_bundled(text), expected)

@@ -19,8 +19,8 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError
 from gitmesh.app.overview.serve import OverviewServer
 from gitmesh.app.overview.write import write_site
-from gitmesh.report.overview import Overview
-from gitmesh.report.status import NodeStatus
+from gitmesh.assess.overview import Overview
+from gitmesh.assess.status import NodeStatus
 from gitmesh.report.web.model import MeshSnapshot
 from gitmesh.report.web.pages import SiteRenderer
 from tests.real import require

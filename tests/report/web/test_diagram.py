@@ -2,7 +2,7 @@
 
 import pytest
 
-from gitmesh.report.services import Service
+from gitmesh.assess.services import Service
 from gitmesh.report.web.diagram import MAX_BOXES, diagram_boxes
 
 

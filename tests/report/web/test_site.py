@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError
 from gitmesh.app.overview.serve import OverviewServer
 from gitmesh.app.overview.write import write_site
+from gitmesh.assess.causes import Cause
 from gitmesh.core.model.condition import Condition, Reason
-from gitmesh.report.causes import Cause
 from gitmesh.report.web.model import MeshSnapshot
 from gitmesh.report.web.pages import SiteRenderer
 from tests.cli.json_output import validated_json

@@ -1,0 +1,1 @@
+"""Judges services, causes and incidents from the nodes' reports. Everything here is pure."""

@@ -1,0 +1,130 @@
+"""The deployments that changed each service, with their outcomes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from enum import StrEnum
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.assess.outcomes import change_failure, node_running
+from gitmesh.assess.serving import Serving, serving_version
+from gitmesh.assess.status import MeshStatus, NodeStatus
+from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.image_versions import distinct_tags
+from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
+
+SHORT_COMMIT = 10
+"""The length of a commit's ID in tables and commands."""
+
+
+class HistoryEvent(StrEnum):
+    """The values of `event` in schemas/history.json."""
+
+    ADDED = "added"
+    CHANGED = "changed"
+    SECRET = "secret"  # noqa: S105 - the name of an event
+    MOVED = "moved"
+    STOPPED = "stopped"
+    RESUMED = "resumed"
+    REMOVED = "removed"
+    EARLIEST = "earliest"
+
+
+class CommitSummary(Struct, frozen=True):
+    id: str
+    author: str
+    subject: str
+
+
+class HistoryEntry(Struct, frozen=True, kw_only=True):
+    """A deployment of `commit` that changed `service`, in the numbered `approval` at the Unix `time`."""
+
+    service: str
+    event: HistoryEvent
+    approval: int
+    time: int
+    commit: str
+    images: dict[str, str]
+    is_stopped: bool = False
+    is_retagged: bool = False
+    """Whether the tags changed without their digests."""
+    until: int | None = None
+    """The approval of the service's next entry, or None if this is its newest."""
+    commits: Sequence[CommitSummary] = ()
+    """The commits that made the change, newest first, as far as the repository has them."""
+    result: ConfigResult = ConfigResult.UNKNOWN
+    reason: Reason | None = None
+
+    @property
+    def version(self) -> str:
+        return ", ".join(distinct_tags(self.images.values()))
+
+    @property
+    def version_label(self) -> str:
+        return f"{self.version} (same image)" if self.is_retagged else self.version
+
+    @property
+    def outcome(self) -> str:
+        """Return the result, or why there is none."""
+        if self.event is HistoryEvent.REMOVED:
+            return HistoryEvent.REMOVED.value
+        return HistoryEvent.STOPPED.value if self.is_stopped else self.result.value
+
+    @property
+    def authors(self) -> str:
+        return ", ".join(dict.fromkeys(each.author for each in self.commits))
+
+    @property
+    def subject(self) -> str:
+        if self.event is HistoryEvent.EARLIEST:
+            return "(the deploy branch starts here)"
+        others = f" (and {len(self.commits) - 1} more)" if self.commits[1:] else ""
+        return self.commits[0].subject + others if self.commits else ""
+
+    def as_json(self) -> Json:
+        return {
+            "service": self.service,
+            "event": self.event.value,
+            "time": self.time,
+            "commit": self.commit,
+            "commits": [{"id": e.id, "author": e.author, "subject": e.subject} for e in self.commits],
+            "images": self.images,
+            "version": self.version,
+            "outcome": self.outcome,
+            "reason": self.reason,
+        }
+
+
+def with_outcomes(entries: Iterable[HistoryEntry], status: MeshStatus | None) -> list[HistoryEntry]:
+    """Return the entries with the results that their nodes have reported."""
+    judged = []
+    for entry in entries:
+        node = status and node_running(status, entry.service)
+        has_run = entry.event is not HistoryEvent.REMOVED and not entry.is_stopped
+        judged.append(_with_outcome(entry, status, node) if status and node and has_run else entry)
+    return judged
+
+
+def _with_outcome(entry: HistoryEntry, status: MeshStatus, node: NodeStatus) -> HistoryEntry:
+    id_ = entry.service
+    is_current = entry.until is None and entry.time <= status.approved and id_ in node.assignments
+    if is_current and (failure := change_failure(status, node, id_)):
+        return replace(entry, result=ConfigResult.FAILED, reason=failure)
+    if recorded := [each for each in node.outcomes.get(id_, ()) if _is_verdict_on(each, entry)]:
+        return replace(entry, result=recorded[-1].result, reason=recorded[-1].reason)
+    if is_current and node.has_accepted(status.seq) and serving_version(node, id_) is Serving.CURRENT:
+        return replace(entry, result=ConfigResult.HEALTHY)
+    return entry
+
+
+def _is_verdict_on(outcome: ConfigOutcome, entry: HistoryEntry) -> bool:
+    """Return whether the node judged this deployment. It does not judge a resume or a new secret again."""
+    has_ended = entry.until is not None and outcome.first >= entry.until
+    if has_ended or outcome.last < entry.approval or outcome.result is ConfigResult.UNKNOWN:
+        return False
+    if entry.event in (HistoryEvent.SECRET, HistoryEvent.RESUMED):
+        return outcome.first >= entry.approval or outcome.since >= entry.time
+    return True

@@ -1,0 +1,70 @@
+"""Lead an operator from missing data to its restore points. A node knows only its own backups. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from gitmesh.assess.backups import backups_of
+from gitmesh.assess.status import REVOKED, MeshStatus
+from gitmesh.core.model.backup import BackupStatus
+from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.frozen_text import is_data_lost
+from gitmesh.core.model.record import Record
+
+
+def lacks_data(condition: Condition) -> bool:
+    """Return whether a service's directory, database or bucket is missing."""
+    if condition.reason is Reason.PROVIDER_REFUSED:
+        return is_data_lost(condition.message)
+    return condition.reason is Reason.DATA_MISSING
+
+
+def with_restore_advice(status: MeshStatus, record: Record) -> MeshStatus:
+    """Return the status with its `restores`, and with these first in each message about missing data."""
+    conditions = [each for node in status.nodes for each in node.conditions]
+    lacking = {each.subject for each in conditions if lacks_data(each)}
+    lacking -= {each.subject for each in conditions if each.reason is Reason.TRANSFERRING}
+    if not lacking:
+        return status
+    sets, restores = backups_of(status).sets, {}
+    lost = {node.node for node in status.nodes if node.note == REVOKED or node.silent}
+    for id_ in lacking:
+        awaits_copy = any(each.node not in lost for each in record.of(id_).moving.values())
+        if not awaits_copy and (commands := list(_restore_commands(id_, sets, record))):
+            restores[id_] = commands
+    nodes = [
+        replace(node, conditions=[_with_advice(each, restores) for each in node.conditions])
+        for node in status.nodes
+    ]
+    return replace(status, nodes=nodes, restores=restores)
+
+
+def _restore_commands(id_: str, sets: Mapping[str, BackupStatus], record: Record) -> Iterator[str]:
+    def has_points(name: str) -> bool:
+        saved = sets.get(name, BackupStatus())
+        has_moved = len(record.backups.get(record.of(name).as_, ())) > 1  # its new node may not list them yet
+        return bool(saved.points or (saved.due and has_moved))
+
+    consumers = [
+        name
+        for name, entry in sorted(record.assignments.items())
+        if any(entry.providers.get(each) == id_ for each in entry.resources) and has_points(name)
+    ]
+    is_server = id_ in sets and not sets[id_].due  # its data is saved with its consumers
+    if is_server and consumers:
+        fresh = "".join(f" --fresh {name}" for name in record.of(id_).places)
+        yield f"gitmesh assign {id_}{fresh} --sync"
+        yield from (f"gitmesh restore {name}" for name in consumers)
+    elif has_points(id_):
+        yield f"gitmesh restore {id_}"
+
+
+def _with_advice(condition: Condition, restores: Mapping[str, Sequence[str]]) -> Condition:
+    """Put the commands first, because alerts truncate a message."""
+    if condition.subject not in restores or not lacks_data(condition):
+        return condition
+    commands = ", then ".join(restores[condition.subject])
+    advice = f"lacks data that backups can replace; if the data is lost, run: {commands}"
+    return replace(condition, message=f"{advice}; details: {condition.subject} {condition.message}")

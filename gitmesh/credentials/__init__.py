@@ -1,0 +1,1 @@
+"""Recognises credentials by their names and formats, and masks them."""

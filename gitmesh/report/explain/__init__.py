@@ -1,0 +1,1 @@
+"""Renders bindings, the dependency graph and pages of the manual."""

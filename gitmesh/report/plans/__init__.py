@@ -1,0 +1,1 @@
+"""Renders plans for terminals, pull requests and scripts."""

@@ -1,0 +1,198 @@
+"""Summarise a plan per service, node and definition, with the old and new values of each."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.service_outcomes import IMAGE_LISTS
+from gitmesh.core.plan.availability import Availability
+from gitmesh.core.plan.differences import Difference, Scope
+from gitmesh.core.plan.mesh_plan import MeshPlan
+from gitmesh.core.plan.summaries import PublicSite, ServiceChange, ServiceSummary
+from gitmesh.report.plans.outline import OutlineItem
+from gitmesh.report.plans.risks import Quote
+from gitmesh.report.plans.values import ShownDifference, ValueFilter
+from gitmesh.text.wording import MANY_NODES, join_with_and, pluralize
+
+_MAX_ALIKE = 3
+"""Up to this many subjects with the same changed keys are listed separately."""
+_MAX_DIFF_LINES = 40
+_DIGEST = re.compile(r"(sha256:[0-9a-f]{12})[0-9a-f]{52}")
+_AVAILABILITY = {
+    Availability.INTERRUPTED: "interrupts the service",
+    Availability.AT_RISK: "may interrupt the service",
+    Availability.SERVING: "keeps serving",
+}
+_TITLES = {
+    Scope.MESH: "mesh {}",
+    Scope.TRUST: "{}",
+    Scope.NODE: "node {}",
+    Scope.MODULE: "module {}",
+    Scope.CONTRACT: "contract {}",
+}
+
+
+class Summary(Struct, frozen=True):
+    """A service or another subject with its `differences`. `alike` are the others that it stands for."""
+
+    scope: Scope
+    subject: str
+    differences: Sequence[Difference]
+    service: ServiceSummary | None = None
+    alike: Sequence[str] = ()
+
+    @property
+    def is_new(self) -> bool:
+        return self.service is not None and self.service.change is ServiceChange.NEW
+
+
+def summarise_plan(plan: MeshPlan, *, verbose: bool) -> list[Summary]:
+    """Return the summaries. Unless `verbose`, one example stands for many, and rare changes come first."""
+    differences: dict[tuple[Scope, str], list[Difference]] = {}
+    for each in plan.differences:
+        differences.setdefault((each.scope, each.subject), []).append(each)
+    services = [
+        Summary(Scope.SERVICE, each.id, differences.pop((Scope.SERVICE, each.id), ()), each)
+        for each in plan.services
+    ]
+    # A provider whose consumer changes, and nothing else, appears in the steps.
+    summaries = [each for each in services if _is_noticeable(plan, each)]
+    summaries += [Summary(scope, subject, found) for (scope, subject), found in differences.items()]
+    summaries.sort(key=_only_lists_images)
+    if verbose:
+        return summaries
+    groups: dict[object, list[Summary]] = {}
+    for summary in summaries:
+        groups.setdefault(_likeness(plan, summary), []).append(summary)
+    rare = [each for each in summaries if len(groups[_likeness(plan, each)]) <= _MAX_ALIKE]
+    common = sorted((each for each in groups.values() if len(each) > _MAX_ALIKE), key=len)
+    return [*rare, *(replace(first, alike=[each.subject for each in rest]) for first, *rest in common)]
+
+
+def _only_lists_images(summary: Summary) -> bool:
+    """Return whether the registry merely learns of another service's new image."""
+    return bool(summary.differences) and all(each.key.endswith(IMAGE_LISTS) for each in summary.differences)
+
+
+def _is_noticeable(plan: MeshPlan, summary: Summary) -> bool:
+    is_only_changed = summary.service is not None and summary.service.change is ServiceChange.CHANGED
+    return bool(summary.differences) or not is_only_changed or summary.subject in plan.availability
+
+
+def _likeness(plan: MeshPlan, summary: Summary) -> object:
+    keys = tuple((each.parts, each.key) for each in summary.differences)
+    if summary.service is None:
+        return summary.scope, keys
+    forecast = plan.availability.get(summary.subject)
+    return module_of(summary.subject), summary.service.change, forecast and forecast.state, keys
+
+
+def describe_summary(plan: MeshPlan, summary: Summary, quote: Quote = str) -> str:
+    """Return a summary's first line: what happens, at which URLs, and whether visitors notice."""
+    if (service := summary.service) is None:
+        return _TITLES[summary.scope].format(quote(summary.subject))
+    clauses = [f"was {quote(service.was)}" if service.was else service.change.value]
+    if service.sites:
+        clauses[0] += f", at {join_with_and(_describe_site(each, quote) for each in service.sites)}"
+    clauses += _describe_copies(service, quote)
+    if service.rotated:
+        clauses.append(f"gets a new value of the secret {join_with_and(map(quote, service.rotated))}")
+    if forecast := plan.availability.get(service.id):
+        reasons = quote(", ".join(forecast.why))
+        clauses.append(f"{_AVAILABILITY[forecast.state]} ({reasons})")
+    elif service.is_stopped and service.change not in (ServiceChange.STOPPED, ServiceChange.REMOVED):
+        clauses.append("stays stopped")
+    elif service.rotated and any(e.startswith(f"{service.id} ") for s in plan.secrets for e in s.restarts):
+        clauses.append("restarts once that value is ready")
+    elif service.change is ServiceChange.CHANGED:
+        clauses.append("no restart is planned")
+    elif service.change is ServiceChange.MOVED and not service.is_swap:
+        clauses.append("interrupts the service if it is running")
+    return f"{quote(service.id)}: {'; '.join(clauses)}"
+
+
+def _describe_copies(service: ServiceSummary, quote: Quote) -> Iterator[str]:
+    if service.is_swap:
+        yield "becomes the lead, which runs the jobs and backups"
+    if service.replicas:
+        yield f"also runs on {join_with_and(map(quote, service.replicas))}"
+    if service.separate_volumes:
+        yield f"each copy has its own volume {join_with_and(map(quote, service.separate_volumes))}"
+    if service.shared_limits:
+        yield f"all copies share the connection limit of {join_with_and(map(quote, service.shared_limits))}"
+
+
+def _describe_site(site: PublicSite, quote: Quote) -> str:
+    limits = ["sign-in required"] if site.sign_in else []
+    limits += [f"only from {join_with_and(map(quote, site.allow))}"] if site.allow else []
+    return f"{quote(site.url)} ({', '.join(limits) or 'public'})"
+
+
+def describe_alike(summary: Summary, quote: Quote = str) -> str:
+    others = join_with_and(map(quote, summary.alike), _MAX_ALIKE)
+    return f"the same keys change for {len(summary.alike)} more: {others}"
+
+
+def describe_difference(summary: Summary, shown: ShownDifference, quote: Quote = str) -> str:
+    """Return one line with the key and both values, or with the size of a diff."""
+    source = shown.source
+    label = quote(source.key) + (f" of {join_with_and(map(quote, source.parts), 3)}" if source.parts else "")
+    if shown.lines:
+        added, removed = (sum(each.startswith(sign) for each in shown.lines) for sign in "+-")
+        return f"{label}: {pluralize(added, 'line')} added, {removed} removed"
+    old, new = _shorten_images(source, shown.old, shown.new)
+    if summary.is_new:
+        return f"{label}: {_quote_value(new, quote)}"
+    return f"{label}: {_quote_value(old, quote)} → {_quote_value(new, quote)}"
+
+
+def _shorten_images(source: Difference, old: str | None, new: str | None) -> tuple[str | None, str | None]:
+    """Drop the digests of images with different tags, and abbreviate all other digests."""
+    if source.key == "image" and old and new and old.partition("@")[0] != new.partition("@")[0]:
+        return old.partition("@")[0], new.partition("@")[0]
+    return old and _DIGEST.sub(r"\1", old), new and _DIGEST.sub(r"\1", new)
+
+
+def _quote_value(value: str | None, quote: Quote) -> str:
+    return "(not set)" if value is None else quote(value) if value else "(empty)"
+
+
+def summary_item(plan: MeshPlan, summary: Summary, values: ValueFilter, *, verbose: bool) -> OutlineItem:
+    listed, omitted = (summary.differences, {}) if verbose else _limit_tables(summary)
+    below = [_difference_item(summary, values.show(each), verbose=verbose) for each in listed]
+    below += [OutlineItem(f"and {count} more in {table}") for table, count in omitted.items()]
+    below += [OutlineItem(describe_alike(summary))] if summary.alike else []
+    return OutlineItem(describe_summary(plan, summary), tuple(below))
+
+
+def _limit_tables(summary: Summary) -> tuple[list[Difference], Counter[str]]:
+    """Return examples of each mesh-wide table that changes in many entries, and count the other entries."""
+    sizes = Counter(each.key.partition(".")[0] for each in summary.differences)
+    listed, seen, omitted = [], Counter[str](), Counter[str]()
+    for each in summary.differences:
+        table = each.key.partition(".")[0]
+        seen[table] += 1
+        if summary.scope is Scope.MESH and sizes[table] > MANY_NODES and seen[table] > _MAX_ALIKE:
+            omitted[table] += 1
+        else:
+            listed.append(each)
+    return listed, omitted
+
+
+def _difference_item(summary: Summary, shown: ShownDifference, *, verbose: bool) -> OutlineItem:
+    return OutlineItem(
+        describe_difference(summary, shown), tuple(map(OutlineItem, _cut_lines(shown.lines, verbose)))
+    )
+
+
+def _cut_lines(lines: Sequence[str], verbose: bool) -> Iterator[str]:
+    most = len(lines) if verbose else _MAX_DIFF_LINES
+    yield from lines[:most]
+    if lines[most:]:
+        yield f"and {pluralize(len(lines) - most, 'more line')}, which `gitmesh plan --verbose` shows"

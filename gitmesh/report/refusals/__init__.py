@@ -1,0 +1,1 @@
+"""Renders refusals for terminals, pull requests, editors and scripts."""

@@ -1,0 +1,127 @@
+"""Render the nodes' restore points, and the data that no backup covers."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+from gitmesh.assess.backups import (
+    RemovedApplication,
+    backups_are_off,
+    backups_of,
+    format_size,
+)
+from gitmesh.assess.status import STOPPED, MeshStatus, format_age
+from gitmesh.core.model.backup import BackupProgress, BackupReport, BackupStatus, Point
+from gitmesh.core.model.condition import Reason
+from gitmesh.report.screen import PIPE, Screen
+from gitmesh.text.wording import in_utc, join_with_and
+
+
+def backup_summary(status: MeshStatus) -> Iterator[str]:
+    """Yield the lines for `gitmesh status`, with the ages of the least recent backup and verification."""
+    if backups_are_off(status):
+        yield "backups are off; to turn them on: gitmesh backup enable URL"
+    report = backups_of(status)
+    stopped = {id_ for node in status.nodes for id_, state in node.assignments.items() if state == STOPPED}
+    sets = {name: each for name, each in report.sets.items() if each.due or (each.points and name in stopped)}
+    conditions = [each for node in status.nodes for each in node.conditions]
+    failed = {each.subject for each in conditions if each.reason == Reason.BACKUP_FAILED}
+    # A stopped service has a due backup only until its last writes are saved.
+    unsaved = [name for name, each in sets.items() if name in stopped and (each.due or name in failed)]
+    saved = {name: each for name, each in sets.items() if each.points and name not in unsaved}
+    for is_verified in (True, False):
+        if group := {name: each for name, each in saved.items() if bool(each.verified) == is_verified}:
+            oldest = format_ago(min(each.points[-1].time for each in group.values()), status.now)
+            age = _verification(min(group.values(), key=lambda each: each.verified), status.now)
+            verified = f"verified: {age}" if is_verified else "awaiting verification"
+            label = "least recent" if len(group) > 1 else "last"
+            yield f"backed up: {join_with_and(group)} ({label} backup: {oldest}; {verified})"
+    for name in unsaved:
+        if points := sets[name].points:
+            last = format_ago(points[-1].time, status.now)
+            yield f"awaiting a final backup: {name}, which is stopped (last backup: {last})"
+    # During a move, the new node has not yet listed the points that the old node took.
+    moving = {each.subject for each in conditions if each.reason == Reason.TRANSFERRING}
+    if missing := [name for name, each in sets.items() if not each.points and name not in moving]:
+        yield f"no backup yet: {join_with_and(missing)}"
+    finals = (each for node in status.nodes for each in (node.backups.final or {}).values())
+    if pending := sorted(each.assignment for each in finals if each.pending):
+        yield f"no final restore point yet: the removed {join_with_and(pending)}"
+    yield from _fallback_lines(report.sets, status.now)
+    yield from progress_lines(report.sets)
+    yield from _uncovered_lines(report)
+
+
+def set_table(report: BackupReport, now: int, screen: Screen = PIPE) -> Iterator[str]:
+    """Yield a row for each application, followed by the uncovered data."""
+    rows = []
+    for name, each in report.sets.items():
+        last, size = (each.points[-1].time, format_size(each.points[-1].size)) if each.points else (0, "-")
+        due = in_utc(max(each.due, now)) if each.due else "not scheduled"
+        rows.append((name, format_ago(last, now), size, str(len(each.points)), _verification(each, now), due))
+    yield from screen.table(("NAME", "LAST BACKUP", "SIZE", "POINTS", "VERIFIED", "NEXT BACKUP"), rows)
+    for line in (*_fallback_lines(report.sets, now), *progress_lines(report.sets), *_uncovered_lines(report)):
+        yield from screen.wrap(line, indent=2)
+
+
+def removed_table(removed: Collection[RemovedApplication], now: int, screen: Screen = PIPE) -> Iterator[str]:
+    """Yield a row for each removed application, followed by the commands that apply to them."""
+    rows = []
+    for each in removed:
+        last, size = (each.points[-1].time, format_size(each.points[-1].size)) if each.points else (0, "-")
+        rows.append((each.assignment, each.identity, format_ago(last, now), size, str(len(each.points))))
+    yield from screen.table(("REMOVED", "IDENTITY", "LAST BACKUP", "SIZE", "POINTS"), rows)
+    if pending := [each.assignment for each in removed if each.awaits_final]:
+        yield f"no final restore point yet: {join_with_and(pending)}"
+    yield "to bring one back: gitmesh restore NAME"
+    yield "to delete its backups: gitmesh purge --backups NAME"
+
+
+def point_table(sets: Mapping[str, BackupStatus], screen: Screen = PIPE) -> Iterator[str]:
+    """Yield a row for each restore point, oldest first."""
+    rows = [
+        (name, each.id, in_utc(each.time), format_size(each.size), _reason(each), each.commit[:12])
+        for name, status in sets.items()
+        for each in status.points
+    ]
+    yield from progress_lines(sets)
+    yield from screen.table(("NAME", "POINT", "TIME", "SIZE", "REASON", "COMMIT"), rows)
+
+
+def describe_progress(name: str, progress: BackupProgress) -> str:
+    activity = "verifying" if progress.task == "verify" else "backing up"
+    remaining = f", {format_size(max(0, progress.total - progress.done))} remaining" if progress.total else ""
+    return f"{activity} {name}: {format_size(progress.done)} done{remaining}"
+
+
+def progress_lines(sets: Mapping[str, BackupStatus]) -> Iterator[str]:
+    return (describe_progress(name, each.progress) for name, each in sets.items() if each.progress)
+
+
+def _reason(point: Point) -> str:
+    return f"{point.reason} (fallback)" if point.fallback else point.reason
+
+
+def _fallback_lines(sets: Mapping[str, BackupStatus], now: int) -> Iterator[str]:
+    for name, status in sets.items():
+        if status.points and status.points[-1].fallback:
+            consistent = max((each.time for each in status.points if not each.fallback), default=0)
+            yield (
+                f"fallback point: the last backup of {name} may be inconsistent (last consistent point: "
+                f"{format_ago(consistent, now)}); raise `backup.max-pause` in mesh.yaml"
+            )
+
+
+def _uncovered_lines(report: BackupReport) -> Iterator[str]:
+    for why in sorted(set(report.uncovered.values())):
+        names = sorted(name for name, each in report.uncovered.items() if each == why)
+        yield f"not backed up: {join_with_and(names, 12)} ({why})"
+
+
+def _verification(status: BackupStatus, now: int) -> str:
+    return format_ago(status.verified, now) + (", in part" if status.read_only else "")
+
+
+def format_ago(time: int, now: int) -> str:
+    """Round up to minutes, so that `status --watch` does not redraw every second."""
+    return f"{format_age(max(60, now - time))} ago" if time else "never"

@@ -1,0 +1,85 @@
+"""Renders the effects of losing a node as text or JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from gitmesh.assess.single_points import SiteExposure
+from gitmesh.assess.uses import describe_losses
+from gitmesh.assess.what_if import (
+    SEAT_EFFECTS,
+    Loss,
+    move_steps,
+    replace_steps,
+)
+from gitmesh.core.model.mesh import Json
+from gitmesh.text.safe import safe
+
+
+def render_sites(sites: Sequence[SiteExposure]) -> str:
+    """Render each site's single points of failure as plain text."""
+    lines = ["single points of failure, by site:", *(f"  {each}" for each in sites)]
+    return "\n".join(map(safe, lines if sites else ["no running service has a route"])) + "\n"
+
+
+def render(loss: Loss, sites: Sequence[SiteExposure] = ()) -> str:
+    """Render the effects, the `sites` after the loss, and the recovery steps as plain text."""
+    target = "a node of your choice" if loss.to == "NODE" else loss.to
+    takeover = f"to move its services to {target}"
+    if loss.is_restorable:
+        takeover = (
+            f"to restore its services on {target} from backups, which loses newer writes "
+            "(add --dry-run to see how many)"
+        )
+    ways = [
+        ("to restore the node on another machine", replace_steps(loss)),
+        (takeover, move_steps(loss)),
+    ]
+    is_removable = loss.is_restorable and (loss.stop or loss.copies)
+    if is_removable:
+        ways.reverse()
+    (first, first_steps), (second, second_steps) = ways
+    planned = [f"gitmesh node remove {loss.node} --to {loss.to}"] if is_removable else []
+    parts = {
+        "services that stop": loss.running,
+        "services that lose a copy": list(map(str, loss.running_copies)),
+        "affected services on other nodes": list(describe_losses(loss.lack)),
+        "sites that go down": [str(each) for each in sites if not each.serves],
+        "sites that keep serving, and their remaining single points of failure": [
+            str(each) for each in sites if each.serves
+        ],
+        "blocked operations": [SEAT_EFFECTS[each] for each in loss.seats],
+        "data stored only on this node (recoverable only from a backup)": [
+            f"{each.assignment}.{each.requirement}: {each.where}" for each in loss.kept
+        ],
+        first: first_steps,
+        f"or {second}": second_steps,
+        f"or, while {loss.node} still runs, to move its services with all their data": planned,
+    }
+    lines = [f"without {loss.node}:" if loss.running else f"without {loss.node}, no services stop"]
+    for title, entries in parts.items():
+        lines += ["", f"{title}:", *(f"  {each}" for each in entries)] if entries else []
+    return "\n".join(map(safe, lines)) + "\n"
+
+
+def as_json(loss: Loss) -> Json:
+    """Return the effects and recovery steps as version 1 of schemas/what-if.json."""
+    return {
+        "v": 1,
+        "node": loss.node,
+        "stops": list(loss.stop),
+        "copies": [
+            {"copy": each.id, "lead": each.lead, "remaining": list(each.remaining)} for each in loss.copies
+        ],
+        "lacks": [
+            {"assignment": each.consumer, "requirement": each.requirement, "provider": each.provider}
+            for each in loss.lack
+        ],
+        "seats": sorted(loss.seats),
+        "only-there": [
+            {"assignment": each.assignment, "requirement": each.requirement, "where": each.where}
+            for each in loss.kept
+        ],
+        "replace": replace_steps(loss),
+        "move": move_steps(loss),
+    }

@@ -1,0 +1,1 @@
+"""Formats and escapes the words, times and sizes in messages."""
