@@ -17,6 +17,7 @@ from gitmesh.core.model.format_versions import (
     V0_3,
     V0_4,
     V0_5,
+    V0_6,
     can_read,
     raise_release_fix,
 )
@@ -55,6 +56,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "shared-secrets": V0_4,
         "previews": V0_4,
         "overview": V0_5,
+        "ask-to-deploy": V0_6,
     },
     KeyScope.NODE: {
         "wireguard": V0_2,

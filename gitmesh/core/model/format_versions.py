@@ -19,8 +19,9 @@ V0_2 = "0.2.0"
 V0_3 = "0.3.0"
 V0_4 = "0.4.0"
 V0_5 = "0.5.0"
+V0_6 = "0.6.0"
 
-FORMAT_RELEASES = (V0_2, V0_3, V0_4, V0_5)
+FORMAT_RELEASES = (V0_2, V0_3, V0_4, V0_5, V0_6)
 """The releases that changed the published documents, in order."""
 
 

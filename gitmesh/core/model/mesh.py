@@ -658,6 +658,7 @@ class Mesh(Struct, frozen=True):
     """The address ranges of the reverse proxy in front of the edge."""
     request_log: bool = False
     check_images: bool = False
+    ask_to_deploy: bool = False
     overview_free_text: bool = False
     isolation: Isolation = Isolation.REPORT
     notify: Mapping[str, str] = field(default_factory=dict)

@@ -44,6 +44,10 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
     if mesh.request_log:
         at = At("mesh.yaml", (REQUEST_LOG,))
         yield from gate.check(KeyScope.MESH, REQUEST_LOG, "mesh.yaml", f"the mesh uses `{REQUEST_LOG}`", at)
+    if mesh.ask_to_deploy:
+        named = replace(gate, formats=gate.named or FIRST_RELEASE)  # no node reads the key
+        use, at = "the mesh uses `ask-to-deploy`", At("mesh.yaml", ("ask-to-deploy",))
+        yield from named.check(KeyScope.MESH, "ask-to-deploy", "mesh.yaml", use, at)
     if mesh.shared_secrets:
         at = mesh.at.child("shared-secrets")
         yield from gate.check(KeyScope.MESH, "shared-secrets", "mesh.yaml", "the mesh shares secrets", at)

@@ -238,6 +238,7 @@ class _CommitLoader:
             behind_proxy=proxy_ranges_of(settings),
             isolation=Isolation(settings.get("isolation", Isolation.REPORT)),
             request_log=settings.get(REQUEST_LOG, False),
+            ask_to_deploy=settings.get("ask-to-deploy", False),
             check_images=settings.get(CHECK_IMAGES, False),
             overview_free_text=settings.get("overview", {}).get("free-text", False),
             rollout=rollout_of(settings),
