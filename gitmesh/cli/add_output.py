@@ -12,6 +12,7 @@ from gitmesh.app.add.draft import suitability_table
 from gitmesh.app.add.run import AddResult
 from gitmesh.app.add.wiring import Connection
 from gitmesh.app.errors import UsageError
+from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.prompts import read_secret_input
 from gitmesh.core.plan.mesh_plan import MeshPlan
 from gitmesh.report.plans.plan import as_summary
@@ -21,7 +22,7 @@ from gitmesh.trust.secret import Secret
 
 
 class TerminalAddListener(Struct, frozen=True):
-    """An `AddListener` that prints its events, on standard error if `err` is set."""
+    """An `AddListener` that prints progress on standard error, and other events there too if `err`."""
 
     yes: bool
     interactive: bool
@@ -35,7 +36,7 @@ class TerminalAddListener(Struct, frozen=True):
         self._print(f"the mesh has no `{module}` yet, so the bundled module will be added")
 
     def progress(self, activity: str) -> None:
-        self.show_notes([activity])
+        command_progress().update(activity)
 
     def ask_secret(self, name: str) -> Secret:
         return read_secret_input(name, None, False, None)
@@ -68,7 +69,7 @@ class TerminalAddListener(Struct, frozen=True):
         self._print(f"committed and pushed: {title}")
 
     def waiting(self, reason: str) -> None:
-        self._print(f"waiting: {reason}")
+        command_progress().update(reason)
 
     def wait_interrupted(self, resume: str) -> None:
         print_lines(

@@ -45,6 +45,15 @@ verbose_option = click.option(
     "--verbose", is_flag=True, help="Show internal details, and do not summarise long output."
 )
 
+SHOWS_COMMANDS = "gitmesh.shows_commands"
+shell_commands_option = click.option(
+    "--verbose",
+    is_flag=True,
+    expose_value=False,
+    callback=lambda ctx, _, wanted: ctx.meta.update({SHOWS_COMMANDS: wanted}),
+    help="Print the shell commands of each step as it runs.",
+)
+
 restored_option = click.option(
     "--restored",
     is_flag=True,

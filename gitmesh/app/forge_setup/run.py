@@ -75,7 +75,12 @@ class SetupResult(Struct):
     notes: list[str] = field(default_factory=list)
 
 
-def set_up_forge(repo: Path | None, options: SetupOptions, on_progress: Callable[[str], None]) -> SetupResult:
+def set_up_forge(
+    repo: Path | None,
+    options: SetupOptions,
+    on_progress: Callable[[str], None],
+    on_waiting: Callable[[str], None],
+) -> SetupResult:
     """Put the mesh on the forge at `options.url`. Raises `CommandError` and `RepoError`."""
     checkout = open_mesh(repo).require_settings()
     url = _choose_url(checkout.folder, options)
@@ -103,6 +108,7 @@ def set_up_forge(repo: Path | None, options: SetupOptions, on_progress: Callable
             origin=origin,
             mailbox=origin.sibling(mailbox),
             on_progress=on_progress,
+            on_waiting=on_waiting,
             result=SetupResult(url),
         )
         setup.run()
@@ -131,6 +137,8 @@ class _Setup(Struct):
     origin: Forge
     mailbox: Forge
     on_progress: Callable[[str], None]
+    """Receives the changes and warnings, which are part of the result."""
+    on_waiting: Callable[[str], None]
     result: SetupResult
     registered: NeededKeys | None = None
 
@@ -351,7 +359,7 @@ class _Setup(Struct):
             return progress
         mailbox = old and (git_output(checkout.folder, "config", PREVIOUS_MAILBOX) or old)
         stage = SwitchStage(progress, advance, awaited, status_reader(checkout.folder, mailbox=mailbox))
-        result = await_deployment(checkout, stage.goal(controller, seconds), seconds // 60, self.on_progress)
+        result = await_deployment(checkout, stage.goal(controller, seconds), seconds // 60, self.on_waiting)
         if not old or awaited(stage.progress):  # otherwise, the move and another wait follow
             for line in result.caveats:
                 self.on_progress(line)

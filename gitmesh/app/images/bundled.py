@@ -207,7 +207,13 @@ def update_notes(checkout: Checkout, modules: Iterable[str]) -> Iterator[str]:
             yield f"a newer {name} module is available: gitmesh catalogue update {name}"
 
 
-def prepare_bundled_update(checkout: Checkout, name: str | None, *, truncate: bool) -> CatalogueChange:
+def prepare_bundled_update(
+    checkout: Checkout,
+    name: str | None,
+    *,
+    truncate: bool,
+    on_progress: Callable[[str], None] = lambda _: None,
+) -> CatalogueChange:
     """Return the update of a module with its contracts, of a contract, or of all. Raises CommandError."""
     selected = _select_definitions(checkout.require_settings(), name)
     contracts = [path for main in selected for path in contracts_of(release_files(), main)]
@@ -218,7 +224,7 @@ def prepare_bundled_update(checkout: Checkout, name: str | None, *, truncate: bo
         changes |= merged.changes
         conflicts += merged.conflicts
     replaced = list(_replaced_images(checkout, changes, conflicts))
-    changes |= _select_images(checkout, changes, replaced, lambda _: None).changes
+    changes |= _select_images(checkout, changes, replaced, on_progress).changes
     if changes and not reads_current_definitions(checkout.mesh):
         warn(
             f"older releases may reject these files\n"

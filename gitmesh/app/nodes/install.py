@@ -271,7 +271,7 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
             "dpkg --configure --pending || true\n"  # finish an interrupted install
             "apt_get -o Dpkg::Options::=--force-confold "
             f"install --no-install-recommends {' '.join(missing)}{on_failure}",
-            purpose="Install system packages. This is the slowest step.",
+            purpose="Install system packages. This can take a few minutes.",
         )
     if not survey.needs_gitmesh():
         return

@@ -218,10 +218,13 @@ class MeshRecovery(Struct, frozen=True):
         if self.plan.hosts_git or kept_git:
             self._run(start_steps.deploy_on_push_step(first))
         # The status command succeeds only once the node has accepted the deployment.
-        self._run(ShellStep(self.plan.host, f"systemctl start {SERVICE} || true\ngitmesh vault status"))
+        start = f"systemctl start {SERVICE} || true\ngitmesh vault status"
+        self._run(
+            ShellStep(self.plan.host, start, purpose=f"Wait until {self.plan.node} accepts the deployment.")
+        )
 
     def _request_data(self) -> None:
-        self._announce("Request the restore of the lost applications.")
+        self._announce("Request the restore of the applications.")
         base = update_main(OperatorClone(self.folder), partial(requests_data, plan=self.plan))
         checkout = open_mesh(self.folder, base.commit)
         # Main may have changed since the plan was made.

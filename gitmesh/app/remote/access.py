@@ -290,6 +290,8 @@ def ssh_prefix_lookup(repo: Path | None) -> Callable[[str], str]:
     @cache
     def ssh(node: str) -> str:
         route = route_in(None if node == this_node(Path("/")) else clone(), node)
+        if route.demo:  # its nodes are folders of this user
+            return "sh -c"
         if route.host == HERE:
             return "sudo sh -c" if os.geteuid() else "sh -c"
         if _needs_sudo(route, node):

@@ -1,4 +1,4 @@
-"""Shell scripts that run locally or over SSH. Commands display them so that operators learn the steps."""
+"""Shell scripts that run locally or over SSH. Operators see them on request, and if they fail."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.remote.access import HERE, Route
-from gitmesh.app.remote.ssh import run_as_root
+from gitmesh.app.remote.ssh import SshError, run_as_root
 
 _EXPORT_PATH = "export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _ERROR_TAIL_LINES = 25
@@ -36,6 +36,11 @@ class ShellStep(Struct, frozen=True):
         if isinstance(self.place, Path):
             return Route(HERE)
         return Route(self.place) if isinstance(self.place, str) else self.place
+
+    def transcript(self) -> list[str]:
+        """Return the script's lines, each with a shell prompt that shows where it runs."""
+        prompt = f"{self.place.name}$" if isinstance(self.place, Path) else f"{self.route.host}#"
+        return [f"{prompt.removeprefix(HERE)} {line}" for line in self.script.splitlines()]
 
     def run(self) -> str:
         """Run the script and return its output. Raises `SshError`, or `CommandError` with the last lines."""
@@ -65,8 +70,19 @@ StepCallback = Callable[[ShellStep], None]
 """A function that receives each step just before it runs."""
 
 
+def run_step(step: ShellStep, on_step: StepCallback) -> str:
+    """Announce the step, run it and return its output. If its script fails, the error includes the script."""
+    on_step(step)
+    try:
+        return step.run()
+    except CommandError as error:
+        if isinstance(error, SshError) or not step.script:
+            raise
+        script = "\n  ".join(["the failed step's commands:", *step.transcript()])
+        raise CommandError(f"{error.message}\n{script}", error.command) from None
+
+
 def run_steps(steps: Iterable[ShellStep], on_step: StepCallback) -> None:
     """Run the steps in order. Raise `CommandError` at the first failure."""
     for step in steps:
-        on_step(step)
-        step.run()
+        run_step(step, on_step)

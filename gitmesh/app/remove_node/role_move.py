@@ -12,7 +12,7 @@ from gitmesh.app.keys.deploy_keys import update_node_keys
 from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root, load_root_chain, load_signer
 from gitmesh.app.log import warn
 from gitmesh.app.remote.access import route_in
-from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
+from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_step, run_steps
 from gitmesh.app.remove_node.commits import write_mesh
 from gitmesh.app.remove_node.git_host import GitHostMove
 from gitmesh.app.remove_node.removal import Removal
@@ -111,8 +111,7 @@ class RoleMove(Struct, frozen=True):
         node = self.removal.new
         route = route_in(self.removal.checkout, node)
         step = ShellStep(route, "gitmesh deploy --format json", purpose=f"Deploy from {node}.")
-        self.on_step(step)
-        output = step.run()
+        output = run_step(step, self.on_step)
         try:
             held = json.loads(output.splitlines()[-1])["held"]  # a login script may print a greeting
         except (ValueError, LookupError, TypeError):

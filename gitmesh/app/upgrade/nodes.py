@@ -15,7 +15,7 @@ from gitmesh.app.nodes.install import PROGRAM, Obstacle, Survey, installation_st
 from gitmesh.app.nodes.preflight import bare_repo
 from gitmesh.app.nodes.ufw import UFW_LACKS_IPV6_RULE, ufw_ipv6_step
 from gitmesh.app.remote.access import route_in
-from gitmesh.app.remote.shell_steps import ShellStep
+from gitmesh.app.remote.shell_steps import ShellStep, run_steps
 from gitmesh.app.remote.ssh import LoginRejectedError
 from gitmesh.app.remote.waker import START_NEW_PULL
 from gitmesh.app.roles.start_steps import SSH_CONFIG, hook_steps
@@ -130,11 +130,13 @@ def install_and_verify(
     checkout: Checkout, name: str, survey: Survey, on_progress: Callable[[str], None]
 ) -> None:
     """Upgrade the node. Raise `CommandError` unless it then reports this version and no new problem."""
-    before = fetch_health(checkout).get(name)
-    for step in _upgrade_steps(checkout, survey):
+
+    def announce(step: ShellStep) -> None:
         if step.purpose:
             on_progress(f"{name}: {step.purpose}")
-        step.run()
+
+    before = fetch_health(checkout).get(name)
+    run_steps(_upgrade_steps(checkout, survey), announce)
     if before is None:  # the node cannot report until a deployment includes it
         return
 
@@ -154,7 +156,7 @@ def install_and_verify(
             raise CommandError(
                 f"{name} is not ready after its upgrade: {details}", f"on {name}: journalctl -u {SERVICE}"
             )
-        on_progress(f"{name}: waiting: {details}")
+        on_progress(f"waiting for {name} to report that it is ready")
         time.sleep(_POLL_SECONDS)
 
 

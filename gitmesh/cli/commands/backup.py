@@ -16,6 +16,7 @@ from gitmesh.cli import completers
 from gitmesh.cli.node_options import hidden_root_option, on_option
 from gitmesh.cli.options import credentials_option, format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.text.safe import safe
@@ -118,8 +119,8 @@ def enable(
         )
         steps, status = commit_settings(request, prompt_for_secret if is_interactive() else None), None
         if wait and not steps:
-            _progress("the settings are pushed; backups continue if you stop waiting")
-            status = await_first_points(folder, wait, _progress)
+            command_progress().stage("Wait for the first backups. They continue if you stop waiting.")
+            status = await_first_points(folder, wait, command_progress().update)
             steps = [] if status else ["gitmesh approve"]
         steps += [] if status else [f"gitmesh backup enable {url}  # waits for the first backups"]
         mesh = open_mesh(folder).mesh
@@ -185,7 +186,7 @@ def run(
         click.echo(b"\n" + answer_probe(sys.stdin.buffer.read()))
         return
     if due:
-        with local_worker(root, _progress) as worker:
+        with local_worker(root, _log) as worker:
             worker.run_due()
         return
     arguments = ["backup run", f"--format={form}", *["--verify"] * verify, *(["--", name] if name else [])]
@@ -194,7 +195,7 @@ def run(
     with report_errors_as(form):
         for route in routes_for(name, on, root, repo, credentials):
             if route.host == HERE:
-                results += back_up_here(root, name, _progress, verify=verify)
+                results += back_up_here(root, name, command_progress().update, verify=verify)
                 continue
             try:
                 if form == "json":
@@ -210,7 +211,7 @@ def run(
             kind = "fallback" if point.get("fallback") else "restore"
             _print([f"{each['name']}: saved {kind} point {point['id']} ({format_size(point['size'])})"])
         else:
-            _progress(f"error: {each['name']}: {each['error']}")
+            _log(f"error: {each['name']}: {each['error']}")
     if any(codes) or any("error" in each for each in results):
         sys.exit(1)
 
@@ -249,7 +250,7 @@ def list_(name: str | None, repo: Path | None, credentials: Path | None, form: s
         _print(["", *removed_table(removed.values(), status.now, screen)])
 
 
-def _progress(line: str) -> None:
+def _log(line: str) -> None:
     click.echo(safe(line), err=True)
 
 

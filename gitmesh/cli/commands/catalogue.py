@@ -26,10 +26,11 @@ from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.catalogue.lint import Exemption, LintResult
 from gitmesh.cli import completers
-from gitmesh.cli.options import make_format_option, repo_option
+from gitmesh.cli.options import make_format_option, repo_option, verbose_option
 from gitmesh.cli.output.commit_hints import is_proposing, print_commit_hint
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.progress import command_progress, progress_line
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.refusals import exit_refused, refusals_text
 from gitmesh.cli.output.terminal import supports_colour
@@ -123,15 +124,16 @@ def lint(
 
         with report_errors_as(form):
             found, steps = run_provisioners(
-                found, files, module, admin_file=admin_file, values=values, on_progress=_print_progress
+                found,
+                files,
+                module,
+                admin_file=admin_file,
+                values=values,
+                on_progress=command_progress().update,
             )
     click.echo(_lint_output(form, found, files, steps), nl=False)
     if found.refusals:
         sys.exit(3)
-
-
-def _print_progress(message: str) -> None:
-    click.echo(safe(message), err=True)
 
 
 def _lint_output(form: str, found: LintResult, files: Mapping[str, bytes], steps: Sequence[TrialStep]) -> str:
@@ -224,13 +226,22 @@ def vendor(name: str, remote: str, yes: bool, form: str, repo: Path | None) -> N
 @_yes_option
 @_form_option
 @pr_option
+@verbose_option
 @repo_option
 def update(
-    name: str | None, commit: str | None, pinned: bool, bundled: bool, yes: bool, form: str, repo: Path | None
+    name: str | None,
+    commit: str | None,
+    pinned: bool,
+    bundled: bool,
+    yes: bool,
+    verbose: bool,
+    form: str,
+    repo: Path | None,
 ) -> None:
     """Update bundled modules or a vendored catalogue.
 
-    Shows the diff and the plan, and asks for confirmation. Nothing is committed.
+    Shows the changes and the plan, and asks for confirmation. Nothing is committed. Changes to bundled
+    definitions are summarised; --verbose shows their diff.
 
     If NAME is a module or contract that came with gitmesh, this release's version is merged into it. Your
     edits and newer images are kept, and conflicts are marked. A module's contracts are updated too. An image
@@ -246,15 +257,17 @@ def update(
     """
     from gitmesh.app.images.bundled import prepare_bundled_update
 
+    def prepare_bundled() -> CatalogueChange:
+        truncate = form == "markdown"  # forges limit the length of a pull request's description
+        with progress_line(command_progress().sample) as on_progress:
+            return prepare_bundled_update(checkout, name, truncate=truncate, on_progress=on_progress)
+
     with report_errors_as(form):
         checkout = open_to_edit(repo)
         if bundled and (commit or pinned):
             raise UsageError("--commit and --pinned apply only to vendored catalogues")
         if bundled or (not (commit or pinned) and selects_bundled(checkout, name)):
-            truncate = form == "markdown"  # forges limit the length of a pull request's description
-            _review_and_write(
-                checkout, lambda: prepare_bundled_update(checkout, name, truncate=truncate), yes, form
-            )
+            _review_and_write(checkout, prepare_bundled, yes, form, summarise=not verbose)
         else:
             _review_and_write(
                 checkout, lambda: prepare_update(checkout, name, commit, pinned=pinned), yes, form
@@ -277,7 +290,12 @@ def remove(name: str, form: str, repo: Path | None) -> None:
 
 
 def _review_and_write(
-    checkout: Checkout, prepare: Callable[[], CatalogueChange], yes: bool, form: str
+    checkout: Checkout,
+    prepare: Callable[[], CatalogueChange],
+    yes: bool,
+    form: str,
+    *,
+    summarise: bool = False,
 ) -> None:
     """Prepare a change, show it, ask for confirmation, write it and print the result."""
     from gitmesh.app.images.bundled import superseded_image_notes
@@ -291,7 +309,7 @@ def _review_and_write(
         if is_proposing():
             change = with_pushed_plan(checkout, change)
         if form == "text":
-            _print_preview(change.summary, change.refusals)
+            _print_preview(change.summary, change.refusals, summarise=summarise)
         _confirm_write(change.summary, yes, form)
         write_changes(checkout, change.changes)
     summary = replace(change.summary, notes=superseded_image_notes(change.after, change.after.mesh.modules))
@@ -300,8 +318,8 @@ def _review_and_write(
         sys.exit(3)
 
 
-def _print_preview(summary: VendorResult, refusals: Sequence[Refusal]) -> None:
-    click.echo(as_text(summary), nl=False)
+def _print_preview(summary: VendorResult, refusals: Sequence[Refusal], *, summarise: bool) -> None:
+    click.echo(vendor_result.as_summary(summary) if summarise else as_text(summary), nl=False)
     if summary.planned is None:
         click.echo(
             "no plan, because the mesh is refused "

@@ -11,6 +11,7 @@ import click
 from gitmesh.cli.commands.forge_feedback import comment, token
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.text.safe import safe
 
@@ -86,7 +87,7 @@ def setup(
         wait_seconds=60 * wait,
     )
     with report_errors_as(form):
-        result = set_up_forge(repo, options, show)
+        result = set_up_forge(repo, options, show, command_progress().update)
     if form == "json":
         settings = {
             name: [

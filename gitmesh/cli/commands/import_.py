@@ -16,7 +16,7 @@ from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.commit_hints import is_proposing
 from gitmesh.cli.output.import_result import print_failure, print_json, print_text
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.progress import log_periodically, progress_line
+from gitmesh.cli.output.progress import command_progress, progress_line
 from gitmesh.cli.pr_option import pr_option
 from gitmesh.composefile.common.ledger import Disposition
 
@@ -69,7 +69,7 @@ def compose(
             )
         try:
             checkout = open_to_edit(repo)
-            with progress_line(log_periodically()) as progress:
+            with progress_line(command_progress().sample) as progress:
                 result = import_compose(
                     checkout,
                     files,

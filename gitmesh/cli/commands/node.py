@@ -45,7 +45,7 @@ from gitmesh.cli.commands.node_remove import remove_node
 from gitmesh.cli.commands.node_rename import rename_node
 from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import on_option, root_option
-from gitmesh.cli.options import credentials_option, format_option, repo_option
+from gitmesh.cli.options import credentials_option, format_option, repo_option, shell_commands_option
 from gitmesh.cli.output.commit_hints import PAUSING, is_proposing, print_commit_hint
 from gitmesh.cli.output.edits import print_staged, save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
@@ -86,6 +86,7 @@ def node() -> None:
 )
 @click.option("--label", "labels", multiple=True, help="Add a label to the node. Can be repeated.")
 @_enrol_on_option
+@shell_commands_option
 @_token_file_option
 @click.option("--yes", "-y", is_flag=True, help="With --on, add ufw rules, commit and push without asking.")
 @_enrolment_pr_option
@@ -425,6 +426,7 @@ def _confirm_stopping_deployments(name: str, *, on_forge: bool, yes: bool) -> No
 @node.command(epilog="Example: gitmesh node replace athens --token-file athens.token")
 @click.argument("name", shell_complete=completers.nodes)
 @_enrol_on_option
+@shell_commands_option
 @_token_file_option
 @_enrolment_pr_option
 @repo_option

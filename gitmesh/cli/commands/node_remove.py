@@ -15,9 +15,10 @@ from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option, wait_option
+from gitmesh.cli.options import format_option, repo_option, shell_commands_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.node_setup import print_step
+from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.prompts import confirm
 from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.cli.trust_options import root_signing
@@ -59,6 +60,7 @@ _EXIT_WAITING = 75
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation. This does not confirm DNS.")
 @implied_sync_option
 @wait_option("each stage", default=120)
+@shell_commands_option
 @repo_option
 @format_option
 def remove_node(
@@ -121,7 +123,7 @@ def remove_node(
         if allow_fallback is not None and not lost:
             raise UsageError("--allow-fallback and --no-fallback need --lost")
         folder = open_settings(repo).folder.resolve()
-        waits = RemovalWaits(folder, wait, lambda why: click.echo(safe(f"waiting: {why}")))
+        waits = RemovalWaits(folder, wait, command_progress().update)
         if lost:
             waits = replace(waits, guide=LOST_NODE_GUIDE)
         shared: dict[str, Any] = {"clone": OperatorClone(folder), "old": old, "to": to, "waits": waits}

@@ -17,7 +17,7 @@ from gitmesh.cli.node_options import require_linux, root_option
 from gitmesh.cli.options import make_format_option, verbose_option
 from gitmesh.cli.output import journal
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.progress import log_periodically
+from gitmesh.cli.output.progress import Progress
 from gitmesh.cli.output.pull_output import FORMS, STALE, print_pull, save_metrics
 from gitmesh.host.node.home import DamagedStateError
 from gitmesh.text.safe import safe
@@ -79,7 +79,7 @@ def pull(
 
         check.check_images(root, now)
         return
-    progress = log_periodically(journal.journal_line(journal.NOTICE, "") if form == "journal" else "")
+    progress = Progress(journal.journal_line(journal.NOTICE, "") if form == "journal" else "").sample
     try:
         result = pull_once(root, retry, ending, timed=form == "journal", progress=progress)
     except (VerificationError, RepoError) as error:

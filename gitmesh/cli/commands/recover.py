@@ -21,8 +21,9 @@ from gitmesh.cli.commands.backup import (
     s3_region_option,
     storage_key_option,
 )
-from gitmesh.cli.options import format_option, wait_option
+from gitmesh.cli.options import format_option, shell_commands_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.prompts import confirm, is_interactive
 from gitmesh.text.safe import safe
 
@@ -82,6 +83,7 @@ def _serve_restic(context: click.Context, _: click.Parameter, wanted: bool) -> N
 @click.option(
     "--restic", is_flag=True, hidden=True, is_eager=True, expose_value=False, callback=_serve_restic
 )
+@shell_commands_option
 @format_option
 def recover(
     url: str,
@@ -155,9 +157,7 @@ def recover(
         folder, plan = started
         offer_ufw_rules(plan.host, open_mesh(folder).mesh.nodes[plan.node], yes=yes)
         try:
-            MeshRecovery(folder, plan, options, print_step).run(
-                wait, lambda why: click.echo(safe(f"waiting: {why}"))
-            )
+            MeshRecovery(folder, plan, options, print_step).run(wait, command_progress().update)
         except (CommandError, KeyboardInterrupt):
             click.echo("\nthe recovery is not finished; run the same command again to continue", err=True)
             raise

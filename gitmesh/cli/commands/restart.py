@@ -17,7 +17,7 @@ from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.options import format_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.progress import log_steps
+from gitmesh.cli.output.progress import command_progress
 from gitmesh.core.model.format_versions import V0_5
 
 
@@ -64,7 +64,9 @@ def restart(
             require_release(target.route, V0_5, "--stop-first")
         refresh = partial(refresh_reports, target.name, repo, credentials)
         forward_if_remote(target, "restart", *options, f"--format={form}", on_success=refresh)
-        id_, outcome = restart_service(root, target.name, container, log_steps(), stop_first=stop_first)
+        id_, outcome = restart_service(
+            root, target.name, container, command_progress().update, stop_first=stop_first
+        )
     document = {"v": 1, "assignment": id_, "restarted": list(outcome.health)}
     text = f"restarted {id_}: {', '.join(outcome.health)}"
     if outcome.updated_to is not None:
@@ -79,7 +81,7 @@ def _restart_all(copies: Mapping[str, Target], options: Sequence[str], form: str
     from gitmesh.app.services.copies import restart_copies
     from gitmesh.text.safe import safe
 
-    restarted = restart_copies(copies, options, log_steps())
+    restarted = restart_copies(copies, options, command_progress().update)
     lead = next(iter(restarted))
     document = {"v": 1, "assignment": lead, "restarted": restarted[lead], "copies": restarted}
     lines = (safe(f"restarted {id_}: {', '.join(names)}") for id_, names in restarted.items())

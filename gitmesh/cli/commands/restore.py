@@ -6,9 +6,8 @@ import json
 import os
 import shlex
 import sys
-import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
@@ -28,7 +27,7 @@ from gitmesh.cli import completers
 from gitmesh.cli.node_options import hidden_root_option, on_option
 from gitmesh.cli.options import credentials_option, format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.progress import progress_line
+from gitmesh.cli.output.progress import command_progress, progress_line
 from gitmesh.cli.output.prompts import confirm
 from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.core.model.ids import assignment_of, node_of
@@ -38,9 +37,6 @@ if TYPE_CHECKING:
     from gitmesh.app.backup.restore_point import PointRestore, RestoreOptions
     from gitmesh.host.backup.saved_items import Contents
     from gitmesh.host.data.drivers.database import Database, Restored
-
-_PROGRESS_SECONDS = 15
-"""The interval between progress lines without a terminal, such as over SSH."""
 
 
 @click.command(epilog="Example: gitmesh restore gitea --at 2027-01-31")
@@ -207,7 +203,12 @@ def restore(
         else:
             with access.node_errors("restore"):
                 database, restored = restore_database(
-                    root, target.name, source, backup, _progress(), trust_dump=trust_dump
+                    root,
+                    target.name,
+                    source,
+                    backup,
+                    progress_line(command_progress().sample),
+                    trust_dump=trust_dump,
                 )
             id_ = assignment_of(database.to)
             is_local = node_of(id_) == database.server.node
@@ -239,7 +240,7 @@ def _extract(
         return
     unpacker = Unpacker(to, repr(request))
     request = replace(request, at=unpacker.done.point or request.at, skip=unpacker.done.items)
-    with read(request) as (extraction, contents), _progress() as show:
+    with read(request) as (extraction, contents), progress_line(command_progress().sample) as show:
         point, path, size = extraction.point.id, extraction.path, extraction.size
         destination = unpacker.unpack(
             contents, point, path, size, lambda done: show(describe_progress(done, size))
@@ -276,7 +277,7 @@ def _restore_point(
             raise CommandError("nothing was written")
 
     folder = open_mesh(repo).require_settings().folder
-    on_waiting = None if wait == 0 else lambda why: show(f"waiting: {why}")
+    on_waiting = None if wait == 0 else command_progress().update
     chosen, proposal = request_restore(folder, name, options, review, credentials, on_waiting=on_waiting)
     id_, result, following = chosen.assignment, "requested", "gitmesh status --watch"
     show(proposal.describe() if proposal else "pushed; the restore continues if you stop waiting")
@@ -287,7 +288,7 @@ def _restore_point(
     elif wait != 0 and (revoked := next((each for each in chosen.absent if each.is_revoked), None)):
         # No deployment starts the request, so a service that still runs would pass as restored.
         raise CommandError(f"{revoked.problem}, so the request stays pending", revoked.command)
-    elif wait != 0 and await_restore(folder, [id_], wait, lambda why: show(f"waiting: {why}")):
+    elif wait != 0 and await_restore(folder, [id_], wait, command_progress().update):
         result = "stopped" if chosen.stays_stopped else "running"
         following = "gitmesh purge  # lists the replaced data after the next deployment"
         show(f"{id_} is restored and {result}")
@@ -354,22 +355,6 @@ def _open_dump(file: str, name: str) -> Iterator[IO[bytes]]:
         raise UsageError(f"{file}: {error.strerror}", *([] if Path(file).suffix else [hint])) from None
     with backup:
         yield backup
-
-
-@contextmanager
-def _progress() -> Iterator[Callable[[str], None]]:
-    """Provide a function that shows progress: a status line in a terminal, otherwise occasional lines."""
-    printed_at = time.monotonic()
-
-    def print_throttled(text: str) -> None:
-        nonlocal printed_at
-        if time.monotonic() > printed_at + _PROGRESS_SECONDS:
-            printed_at = time.monotonic()
-            with suppress(OSError):  # a lost connection must not abort the restore
-                click.echo(text, err=True)
-
-    with progress_line(fallback=print_throttled) as on_progress:
-        yield on_progress
 
 
 def _as_json(database: Database, restored: Restored) -> str:

@@ -25,7 +25,8 @@ from gitmesh.app.start.images import PinImagesStep
 from gitmesh.app.start.plan import StartOptions, inspect_machine, plan_first_node
 from gitmesh.assess.status import ALERTS
 from gitmesh.cli.commands.add import add
-from gitmesh.cli.output.node_setup import offer_firewall_step, print_step
+from gitmesh.cli.options import shell_commands_option
+from gitmesh.cli.output.node_setup import offer_firewall_step, preview_step, print_step
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.terminal import print_error
 from gitmesh.core.model import wireguard
@@ -96,6 +97,7 @@ class _SuggestsResume(click.Command):
 @click.option("--dry-run", is_flag=True, help="Run the checks and print the commands without running them.")
 @click.option("--undo", is_flag=True, help="Uninstall gitmesh from the machine, keeping data and packages.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
+@shell_commands_option
 def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, **settings: Any) -> None:
     """Set up a new mesh on a Debian or Ubuntu server.
 
@@ -105,8 +107,8 @@ def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, 
 
     Checks the machine, lists any problems and asks for confirmation. Then installs packages, gitmesh, the
     mesh's git remote, the vault, Caddy and PostgreSQL, and creates the mesh repository in a local folder.
-    Each command is printed as it runs. If ufw is enabled, offers to open the node's ports; --yes accepts.
-    Finally, offers to set up alerts; --yes declines.
+    If ufw is enabled, offers to open the node's ports; --yes accepts. Finally, offers to set up alerts; --yes
+    declines.
 
     Run the command again to resume after an interruption or `--undo`, or to correct DOMAIN. To install a new
     version, use `gitmesh upgrade`. To replace a lost first node, use `gitmesh recover`.
@@ -135,7 +137,7 @@ def _run_setup(first: FirstMachine, survey: Survey, copy: Path | None, dry_run: 
     if survey.one("ufw") and not survey.is_node():
         rules = ufw_step(first.host, None if first.address else wireguard.PORT)
         if dry_run:
-            print_step(rules)
+            preview_step(rules)
         else:
             offer_firewall_step(rules, yes=yes)
     pin_images = PinImagesStep(place=first.folder, host=first.host)
@@ -237,10 +239,10 @@ def _ask_backup_folder() -> Path | None:
 
 
 def _run_or_preview(steps: Sequence[ShellStep], dry_run: bool) -> None:
-    """Print the steps and, unless `dry_run` is set, run them. After a failure, explain how to resume."""
+    """Run the steps, or only print them if `dry_run` is set. After a failure, explain how to resume."""
     if dry_run:
         for step in steps:
-            print_step(step)
+            preview_step(step)
         return
     again = shlex.join(["gitmesh", *sys.argv[1:]])
     try:

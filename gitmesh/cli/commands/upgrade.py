@@ -5,9 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Sequence
-from functools import cache
 from pathlib import Path
-from time import monotonic
 
 import click
 from msgspec.structs import replace
@@ -16,6 +14,7 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.prompts import confirm, is_interactive
 from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.text.safe import safe
@@ -49,14 +48,9 @@ def upgrade(names: Sequence[str], dry_run: bool, yes: bool, wait: int, repo: Pat
     from gitmesh.app.upgrade.run import UpgradeOutcome, UpgradeResult, run_upgrade
     from gitmesh.cli.output.upgrade import as_json, describe_plan, describe_result
 
-    began = monotonic()
-
-    @cache
-    def print_once(line: str) -> None:
-        click.echo(f"{monotonic() - began:4.0f}s  {safe(line)}", err=True)
-
+    on_progress = command_progress().update
     with report_errors_as(form):
-        plan = plan_upgrade(repo, names, print_once, dry_run=dry_run)
+        plan = plan_upgrade(repo, names, on_progress, dry_run=dry_run)
         click.echo("\n".join(map(safe, describe_plan(plan))), err=form == "json")
         if dry_run:
             result = UpgradeResult(UpgradeOutcome.PLANNED, plan.nodes, plan.checkout.record.formats)
@@ -65,7 +59,7 @@ def upgrade(names: Sequence[str], dry_run: bool, yes: bool, wait: int, repo: Pat
                 question = "Also let the vault's node check the registries for newer images every week?"
                 plan = replace(plan, enables_image_check=click.confirm(question, err=True))
             try:
-                result = run_upgrade(plan, wait, print_once)
+                result = run_upgrade(plan, wait, on_progress)
             except (CommandError, KeyboardInterrupt):
                 click.echo("\nthe upgrade is not finished; run the same command again to continue", err=True)
                 raise

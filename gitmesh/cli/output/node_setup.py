@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import click
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.remote_enrol import RemoteEnrolment
 from gitmesh.app.nodes.ufw import has_ufw, ufw_step
-from gitmesh.app.remote.access import HERE
 from gitmesh.app.remote.shell_steps import ShellStep
+from gitmesh.cli.options import SHOWS_COMMANDS
+from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.wireguard import port_of
@@ -19,17 +18,25 @@ from gitmesh.text.safe import safe
 
 
 def print_step(step: ShellStep) -> None:
-    """Print the step's purpose and script, with a shell prompt that shows where it runs."""
+    """Report a step that is about to run as a stage. With --verbose, also print its commands."""
+    if step.purpose:
+        command_progress().stage(step.purpose)
+    if click.get_current_context().meta.get(SHOWS_COMMANDS):
+        for line in step.transcript():
+            click.echo(safe(line), err=True)
+
+
+def preview_step(step: ShellStep) -> None:
+    """Print the step's purpose and commands, for a dry run or before asking for consent."""
     if step.purpose:
         click.secho(f"\n{safe(step.purpose)}", bold=True)
-    prompt = f"{step.place.name}$" if isinstance(step.place, Path) else f"{step.route.host}#"
-    for line in step.script.splitlines():
-        click.echo(safe(f"{prompt.removeprefix(HERE)} {line}"))
+    for line in step.transcript():
+        click.echo(safe(line))
 
 
 def offer_firewall_step(step: ShellStep, *, yes: bool) -> None:
     """Print the step, and run it if the operator agrees. A failure does not stop the node's setup."""
-    print_step(step)
+    preview_step(step)
     if yes or (is_interactive() and click.confirm("Add these firewall rules?", default=True)):
         try:
             step.run()

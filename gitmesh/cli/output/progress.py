@@ -1,67 +1,86 @@
-"""A progress indicator for the terminal."""
+"""Print a command's progress on standard error."""
 
 from __future__ import annotations
 
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import click
 
 from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.text.safe import safe
 
+_PROGRESS = "gitmesh.progress"
 _LONG_RUN_CPU_SECONDS = 2
+_MIN_SILENCE_SECONDS, _MAX_SILENCE_SECONDS = 10, 60
+
+
+class Progress:
+    """Prints plain lines with the elapsed time, which read the same in a terminal and in a log."""
+
+    def __init__(self, prefix: str = "") -> None:
+        self._prefix, self._indent = prefix, ""
+        self._began = self._printed_at = time.monotonic()
+        self._shown: set[str] = set()
+
+    def stage(self, title: str) -> None:
+        """Begin a stage. Later lines are indented below it."""
+        self._indent, self._shown = "  ", set()
+        self._print(title, "")
+
+    def update(self, text: str) -> None:
+        """Print `text` once per stage. A repeat after a silence prints a sign of life."""
+        if text in self._shown:
+            self.sample("still waiting")
+        else:
+            self._shown.add(text)
+            self._print(text, self._indent)
+
+    def sample(self, text: str) -> None:
+        """Print `text`, such as a counter, only after a silence. Silences grow as the command goes on."""
+        now = time.monotonic()
+        silence = min(max(_MIN_SILENCE_SECONDS, (now - self._began) / 4), _MAX_SILENCE_SECONDS)
+        if now - self._printed_at >= silence:
+            self._print(text, self._indent)
+
+    def _print(self, text: str, indent: str) -> None:
+        self._printed_at = time.monotonic()
+        minutes, seconds = divmod(int(self._printed_at - self._began), 60)
+        elapsed = f"{minutes}m{seconds:02}s" if minutes else f"{seconds}s"
+        with suppress(OSError):  # a lost connection must not abort the work, such as a restore
+            for line in text.split("\n"):
+                click.echo(f"{self._prefix}{elapsed:>6}  {indent}{safe(line)}", err=True)
+                elapsed = ""
+
+
+def command_progress() -> Progress:
+    """Return the running command's `Progress`, so that all of its stages share one clock."""
+    context = click.get_current_context(silent=True)
+    progress: Progress = context.meta.setdefault(_PROGRESS, Progress()) if context else Progress()
+    return progress
 
 
 def log_long_run() -> Callable[[str], None]:
-    """Return a fallback for logs, which prints each stage once, but only after the work has proved long."""
-    start, shown = time.process_time(), set()
+    """Return a fallback for logs, which prints stages only after the work has proved long."""
+    start, progress = time.process_time(), command_progress()
 
     def log(stage: str) -> None:
-        if time.process_time() - start >= _LONG_RUN_CPU_SECONDS and stage not in shown:
-            shown.add(stage)
-            click.echo(f"{stage}...", err=True)
-
-    return log
-
-
-def log_periodically(prefix: str = "", seconds: float = 10) -> Callable[[str], None]:
-    """Return a function for frequent updates that prints one to standard error every `seconds`."""
-    last = time.monotonic()
-
-    def log(text: str) -> None:
-        nonlocal last
-        if time.monotonic() - last >= seconds:
-            last = time.monotonic()
-            click.echo(prefix + text, err=True)
-
-    return log
-
-
-def log_steps(seconds: float = 10) -> Callable[[str], None]:
-    """Return a function that prints each new step with the elapsed time, and a sign of life if it lasts."""
-    began = printed = time.monotonic()
-    current = ""
-
-    def log(step: str) -> None:
-        nonlocal current, printed
-        now = time.monotonic()
-        if step != current or now - printed >= seconds:
-            click.echo(f"{now - began:4.0f}s  {'still waiting' if step == current else safe(step)}", err=True)
-            current, printed = step, now
+        if time.process_time() - start >= _LONG_RUN_CPU_SECONDS:
+            progress.update(stage)
 
     return log
 
 
 @contextmanager
 def progress_line(fallback: Callable[[str], None] = lambda text: None) -> Iterator[Callable[[str], None]]:
-    """Yield a function that updates a status line on standard error, or `fallback` if it has no colour."""
+    """Yield a function that updates a temporary status line, or `fallback` if there is no colour terminal."""
     if not supports_colour(sys.stderr):
         yield fallback
         return
     from rich.console import Console  # imported late because only a terminal needs it
+    from rich.text import Text
 
     with Console(stderr=True).status("") as status:
-        yield status.update
+        yield lambda text: status.update(Text(safe(text)))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from time import monotonic
 
 import click
 from msgspec import Struct
@@ -14,6 +13,7 @@ from gitmesh.app.waiting.await_deployment import Outcome, WaitResult
 from gitmesh.app.waiting.sync import sync_mesh, unreachable_sites
 from gitmesh.assess.causes import preview_of
 from gitmesh.assess.serving import serving_versions
+from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.screen import stdout_screen
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.report.status.mesh import as_json
@@ -50,13 +50,10 @@ def sync_with_progress(
 
     `paused` is a node that main is meant to pause. For `judges_change`, see `Goal`.
     """
-    began = monotonic()
-
-    def print_progress(line: str) -> None:
-        click.echo(f"{monotonic() - began:4.0f}s  {safe(line)}", err=True)
-
     try:
-        outcome, last = sync_mesh(repo, names, minutes, print_progress, judges_change=judges_change)
+        outcome, last = sync_mesh(
+            repo, names, minutes, command_progress().update, judges_change=judges_change
+        )
     except KeyboardInterrupt:
         click.echo("\nthe deployment continues\nto resume waiting: gitmesh sync", err=True)
         raise

@@ -55,6 +55,14 @@ def as_text(update: VendorResult) -> str:
     )
 
 
+def as_summary(update: VendorResult) -> str:
+    """Render the heading, the changed files and a short plan."""
+    lines = [safe(heading(update)), *(safe(f"  {action} {path}") for path, action in update.changes)]
+    if update.planned is not None:
+        lines.append(plan.as_summary(update.planned))
+    return "\n".join([*lines, "for the diff and the full plan, pass --verbose", ""])
+
+
 def as_markdown(update: VendorResult, refusals: Sequence[Refusal], files: Mapping[str, bytes]) -> str:
     """Render a pull request description. `files` is the updated content to which `refusals` refer."""
     body = "\n".join(map(safe, update.diff))

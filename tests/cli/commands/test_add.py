@@ -138,7 +138,8 @@ def test_prints_address_user_and_password_once(mesh: World, monkeypatch: pytest.
     git(mesh.mesh, "add", "mesh.yaml")
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
     git(mesh.mesh, "config", "user.useConfigOnly", "true")
-    output = add(mesh, "notes@delphi", "--yes").stdout
+    done = add(mesh, "notes@delphi", "--yes")
+    output = done.stdout
     assert last_pushed_commit(mesh) == [
         "Add",
         "notes@delphi",
@@ -146,7 +147,7 @@ def test_prints_address_user_and_password_once(mesh: World, monkeypatch: pytest.
         "modules/notes/module.yaml",
     ]
     assert git(mesh.mesh, "status", "--short") == "M  mesh.yaml" and "not be committed: mesh.yaml" in output
-    assert "waiting: main is" in output
+    assert "main is" in done.stderr and "main is" not in output
     assert (
         "  notes@delphi: new\n    opens port" in output
         and "make-secret" not in output

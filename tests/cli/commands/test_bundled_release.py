@@ -62,3 +62,13 @@ def test_status_and_catalogue_update_name_an_override_that_hides_a_newer_image(w
     fix = "gitmesh image set postgres@sparta --unset"
     assert noted == ["postgres@sparta"] and note.endswith(fix)
     assert fix in gitmesh("status", "--repo", world.mesh).stdout
+
+
+def test_update_is_summarised_unless_verbose(tmp_path):
+    world = unpack(V0_4, tmp_path)
+    short, full = (
+        gitmesh("catalogue", "update", "route", *options, "--repo", world.mesh).stdout
+        for options in ([], ["--verbose"])
+    )
+    assert "contracts/route.yaml" in short and "--verbose" in short and "\n@@ " not in short
+    assert "\n@@ " in full

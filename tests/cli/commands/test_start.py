@@ -231,7 +231,7 @@ def test_node_add_upgrades_only_matching_machine(laptop: Laptop) -> None:
     assert keys.exit_code == 0, keys.output
     for facts, upgrades in (({}, True), ({"node": "athens"}, False), ({"root": "ab"}, False)):
         laptop.start("--dry-run", **ours | facts | {"wheel": "other"})
-        done = gitmesh("node", "add", "delphi", "--on", HOST, "--repo", "example")
+        done = gitmesh("node", "add", "delphi", "--on", HOST, "--repo", "example", "--verbose")
         assert (done.exit_code == 0) == ("pip install" in done.output) == upgrades, done.output
 
 
