@@ -50,6 +50,13 @@ def test_every_described_key_is_in_the_configuration_reference() -> None:
     assert [each for each in descriptions if " ".join(each.split()) not in page] == []
 
 
+def test_shared_key_is_described_once_and_linked_from_its_other_sections() -> None:
+    page = render("configuration.md")
+    assert page.count("The requirement's previous name.") == 1
+    volume = page.partition("### Volume requirement")[2].partition("###")[0]
+    assert "**`was`**: see [Module requirement](#module-requirement)" in volume
+
+
 def test_configuration_reference_has_no_table_to_scroll_on_a_phone() -> None:
     assert not re.search(r"(?m)^\|", render("configuration.md"))
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from gitmesh import explain
 from gitmesh.core.model.refusal import Code
 from gitmesh.explain.manual import CITATION, topics
-from tools.reference.markdown import heading_link, table
+from tools.reference.markdown import heading_link
 
 
 def refusal_blocks() -> Iterator[str]:
@@ -21,7 +21,7 @@ def refusal_blocks() -> Iterator[str]:
         "The examples show changes to a small mesh: Gitea on the node `athens` uses PostgreSQL on `sparta`, "
         "and Caddy and the vault run on `delphi`. `record.json` shows the previously deployed state."
     )
-    yield table(("Code", "Problem"), ((heading_link(code), explain.summary(code)) for code in codes))
+    yield " · ".join(map(heading_link, codes))
     yield from (_as_section(explain.page(code)) for code in codes)
 
 

@@ -33,9 +33,9 @@ _SECTIONS = {
     "provision": "Provided contract",
     "adapterProvisioner": "Built-in provisioner",
     "execProvisioner": "Exec provisioner",
+    "schema": "Value type",
     "ask": "Parameter",
     "field": "Field",
-    "schema": "Value type",
 }
 """The `$defs` that have their own section. The keys of all others are listed where they are used."""
 
@@ -57,8 +57,9 @@ def blocks() -> Iterator[str]:
     )
     yield "\n".join(f"- {heading_link(title)}" for title in files)
     remaining = dict(_SECTIONS)
+    described: dict[_Entry, str] = {}
     for title, schema in files.items():
-        file = _SchemaFile(schema)
+        file = _SchemaFile(schema, described)
         parts = {name: remaining.pop(name) for name in list(remaining) if name in schema.get("$defs", {})}
         yield from file.section(f"## {title}", schema, parts.values())
         for name, part in parts.items():
@@ -71,24 +72,55 @@ def _section_title(schema: Schema) -> str | None:
 
 
 @dataclass(frozen=True)
+class _Entry:
+    key: str
+    type: str
+    is_required: bool
+    description: str
+
+    def as_item(self) -> str:
+        """Format the key as a list item. A table's descriptions would not fit on a phone."""
+        required = "; required" if self.is_required else ""
+        return f"- **`{self.key}`** ({self.type}{required}): {self.description}"
+
+
+@dataclass(frozen=True)
 class _SchemaFile:
     """Renders the parts of one schema file, following its references."""
 
     root: Schema
+    described: dict[_Entry, str]
+    """The title of the first section on the page that describes each entry."""
 
     def section(self, heading: str, schema: Schema, subsections: Iterable[str] = ()) -> Iterator[str]:
         yield heading
         yield schema["description"]
         yield " · ".join(map(heading_link, subsections))
-        yield "\n".join(self._entries(schema, ""))
+        yield "\n".join(self._items(heading.lstrip("# "), schema))
 
-    def _entries(self, schema: Schema | bool, prefix: str) -> Iterator[str]:
-        """Yield a list item for each key. A table's descriptions would not fit on a phone."""
+    def _items(self, title: str, schema: Schema) -> Iterator[str]:
+        """Describe the section's own keys, then link to the optional ones that earlier sections describe."""
+        shared: dict[str, list[_Entry]] = {}
+        for entry in self._entries(schema, ""):
+            first = self.described.setdefault(entry, title)
+            if first == title or entry.is_required:
+                yield entry.as_item()
+            else:
+                shared.setdefault(first, []).append(entry)
+        for first, entries in shared.items():
+            link = heading_link(first)
+            if sum(len(each.description) for each in entries) <= len(link):  # a link would save nothing
+                yield from (each.as_item() for each in entries)
+            else:
+                keys = ", ".join(f"**`{each.key}`**" for each in entries)
+                yield f"- {keys}: see {link}."
+
+    def _entries(self, schema: Schema | bool, prefix: str) -> Iterator[_Entry]:
         for form in self._forms(schema):
             for key, value in form.get("properties", {}).items():
-                required = "; required" if key in form.get("required", ()) else ""
+                is_required = key in form.get("required", ())
                 description = " ".join(self._description(value).split())
-                yield f"- **`{prefix}{key}`** ({self._type(value)}{required}): {description}"
+                yield _Entry(prefix + key, self._type(value), is_required, description)
                 yield from self._entries(value, f"{prefix}{key}.")
             for keyword in ("additionalProperties", "items"):
                 yield from self._entries(form.get(keyword, False), f"{prefix}*.")

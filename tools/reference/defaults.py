@@ -18,6 +18,7 @@ from gitmesh.trust import root
 from tools.reference.markdown import table
 
 _UNITS = {"year": 365 * 86400, "day": 86400, "hour": 3600, "minute": 60, "second": 1}
+_PORT_DEFAULTS = {"number": "allocated", "protocol": "tcp", "reach": "mesh"}
 
 
 def blocks() -> Iterator[str]:
@@ -38,8 +39,7 @@ def blocks() -> Iterator[str]:
         (f"{wireguard.PORT}/udp", "WireGuard between nodes; change with `wireguard.endpoint`"),
     ]
     yield table(("Port", "Purpose"), ports)
-    yield "The bundled modules use these ports. A `mesh` port is published only on the private network."
-    yield table(("Module", "Requirement", "Node port", "Protocol", "Reach"), _module_ports())
+    yield from _module_ports()
     yield "## Paths on a node"
     paths = [
         (f"`{node.root}`", "Service data; change with `root` in the node file"),
@@ -78,13 +78,26 @@ def blocks() -> Iterator[str]:
     yield table(("Item", "Size"), sizes)
 
 
-def _module_ports() -> Iterator[tuple[str, ...]]:
+def _module_ports() -> Iterator[str]:
+    """Yield a table of the bundled ports that differ from the defaults, and the names of the rest."""
+    rows, ordinary = [], []
     for path in map(module_path, shipped_modules()):
         module, _ = read(path, release_files()[path])
         for name, port in module.get("requires", {}).items():
-            if port.get("host") == "port":
-                number = str(port.get("number", "allocated"))
-                yield module["module"], name, number, port.get("protocol", "tcp"), port.get("reach", "mesh")
+            if port.get("host") != "port":
+                continue
+            label = f"`{module['module']}:{name}`"
+            settings = tuple(str(port.get(key, default)) for key, default in _PORT_DEFAULTS.items())
+            if settings == tuple(_PORT_DEFAULTS.values()):
+                ordinary.append(label)
+            else:
+                rows.append((label, *settings))
+    yield "These ports of bundled modules are public, or have a fixed number:"
+    yield table(("Module and port", "Node port", "Protocol", "Reach"), rows)
+    yield (
+        "Their other ports use TCP, get an allocated number and are published only on the private network "
+        f"(`reach: mesh`): {', '.join(ordinary)}."
+    )
 
 
 def _duration(seconds: int) -> str:

@@ -15,12 +15,12 @@ def blocks() -> Iterator[str]:
         "[format version](repository.md#format-versions). A container's keys need the same version in a job."
     )
     rows = [row for release in FORMAT_RELEASES for row in _rows(release)]
-    yield table(("Since", "Place", "Key"), rows)
+    yield table(("Since", "Place", "Keys"), rows)
 
 
 def _rows(release: str) -> Iterator[tuple[str, str, str]]:
     for scope, keys in KEY_RELEASES.items():
-        for key, since in keys.items():
-            if since == release:
-                use = NEW_USES.get((scope, key))
-                yield release, scope.value, f"`{key}`, {use}" if use else f"`{key}`"
+        new = [(key, NEW_USES.get((scope, key))) for key, since in keys.items() if since == release]
+        if new:
+            names = (f"`{key}` ({use})" if use else f"`{key}`" for key, use in new)
+            yield release, scope.value, ", ".join(names)
