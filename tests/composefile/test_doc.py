@@ -43,8 +43,5 @@ def test_guide_shows_the_generated_module(
 
 
 def test_reference_lists_the_unsupported_keys() -> None:
-    by_reason: dict[str, list[str]] = {}
-    for key, reason in UNSUPPORTED_KEYS.items():
-        by_reason.setdefault(reason, []).append(f"`{key}`")
-    rows = "".join(f"| {' '.join(keys)} | {reason} |\n" for reason, keys in by_reason.items())
-    assert_current(REFERENCE, r"(?<=alternative \|\n\|---\|---\|\n)(?:\|[^\n]*\n)*", rows)
+    keys = ", ".join(f"`{key}`" for key in sorted(UNSUPPORTED_KEYS))
+    assert_current(REFERENCE, r"(?<=prints any alternative:\n\n)[^\n]*", f"{keys}.")
