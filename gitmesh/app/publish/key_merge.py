@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from gitmesh.core.model.mesh import Json
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import UneditableError, drop, put
 
 KeyEdits = dict[tuple[str, ...], Json]
 """The new value at each path of keys. None removes the key."""
+_MISSING = object()
 
 
 def edited_keys(before: bytes, after: bytes) -> KeyEdits:
@@ -16,15 +19,29 @@ def edited_keys(before: bytes, after: bytes) -> KeyEdits:
 
 def merge_keys(base: bytes, ours: bytes, theirs: bytes) -> bytes | None:
     """Return `theirs` with our edits, or None if both edit one key or we changed more than values."""
-    edits, competing = edited_keys(base, ours), edited_keys(base, theirs)
-    for keys in edits:
-        if any(keys[: len(other)] == other[: len(keys)] for other in competing):
+    old, own, other = (read("", each)[0] for each in (base, ours, theirs))
+    competing = list(_replaced_keys(old, other, ()))
+    for keys in _replaced_keys(old, own, ()):
+        if any(keys[: len(each)] == each[: len(keys)] for each in competing):
             return None
+    edits = _differences(old, own, ())
     try:
         loses_nothing = _apply(base, edits) == ours
         return _apply(theirs, edits) if loses_nothing else None
     except UneditableError:
         return None
+
+
+def _replaced_keys(old: Json, new: Json, keys: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
+    """Yield the paths that an edit claims. A removed, null or empty map is claimed as a whole."""
+    if repr(old) == repr(new):
+        return
+    old_map = {} if old is None or old is _MISSING else old
+    if not (isinstance(old_map, dict) and isinstance(new, dict) and new):
+        yield keys
+        return
+    for key in {**old_map, **new}:
+        yield from _replaced_keys(old_map.get(key, _MISSING), new.get(key, _MISSING), (*keys, key))
 
 
 def _apply(blob: bytes, edits: KeyEdits) -> bytes:
