@@ -13,13 +13,13 @@ from gitmesh.app.edits.save_edits import AS_SECRET, edit_errors
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.arguments import parse_value
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.composefile.secrets.collect import holds_password
 from gitmesh.core.adopt.assignment import Adoption
 from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json, Mesh, SourceDatabase
 from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.credentials.embedded import holds_password
 from gitmesh.repo.yaml.edit import put
 
 

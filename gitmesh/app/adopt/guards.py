@@ -9,13 +9,14 @@ from gitmesh.app.adopt.server import contract_of, database_containers, may_use, 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.arguments import require_module
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.composefile.reconcile.merge_edits import IMPORT_RECORD, previous_project
+from gitmesh.composefile.reconcile.merge_edits import previous_project
 from gitmesh.core.adopt.assignment import Adoption
 from gitmesh.core.adopt.data_checks import database_requirements
 from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.adopt.recognize import UnrecognizedContainer, is_same_service
 from gitmesh.core.definition.reads import requirements_read
 from gitmesh.core.model.mesh import Json, Mesh, Module
+from gitmesh.repo.git.path_grammar import IMPORT_RECORD
 
 
 def imported_projects(checkout: Checkout) -> dict[str, str]:

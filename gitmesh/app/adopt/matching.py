@@ -23,12 +23,12 @@ from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.images.registry_logins import with_logins
 from gitmesh.app.workspace.arguments import require_module
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.composefile.reconcile.merge_edits import IMPORT_RECORD
 from gitmesh.core.adopt.assignment import Adoption, adopt
 from gitmesh.core.adopt.inspect_output import InspectOutputError, RunningContainer, parse_inspect_output
 from gitmesh.core.adopt.recognize import UnrecognizedContainer, recognize
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json, Module
+from gitmesh.repo.git.path_grammar import IMPORT_RECORD
 
 STOPPED_REASON = (
     "the container is stopped; if the mesh does not run this service yet, start it and inspect again"

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from gitmesh.catalogue.bundled import files_of, release_files
 from gitmesh.catalogue.lint import LintResult, lint
-from gitmesh.composefile.reconcile.merge_edits import IMPORT_RECORD
 from gitmesh.core.model.refusal import Code, sort_refusals
+from gitmesh.repo.git.path_grammar import IMPORT_RECORD
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.render import render
 

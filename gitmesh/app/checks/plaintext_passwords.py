@@ -20,7 +20,7 @@ from gitmesh.credentials.words import is_secret
 
 AS_HANDED = "declare it in the module as `{module: secret, source: operator}`"
 _NAME = re.compile(r"(?:[a-z]{1,15}(?:[0-9]{1,3})?(?:[.@-]|\Z))*")
-"""A word, host name or email address. Most values match, which avoids loading the importer's patterns."""
+"""A word, host name or email address. Most values match, which avoids compiling the other patterns."""
 _DECLARATION = re.compile(
     r"(?:env\.)?[A-Z][A-Z0-9_]+|(?:containers|jobs)\.[\w-]+\.(?:command|entrypoint|files|health)(?:\..+)?"
 )
@@ -123,7 +123,7 @@ def _value_credentials(name: str, text: str) -> Sequence[CredentialMatch]:
         return found
     if is_public_key(text):
         return ()
-    from gitmesh.composefile.secrets.collect import holds_password
+    from gitmesh.credentials.embedded import holds_password
 
     return (CredentialMatch(text, is_clear=False),) if is_named or holds_password(text) else ()
 

@@ -30,7 +30,6 @@ from gitmesh.composefile.reconcile.carry_over import (
     unpublished_ports,
 )
 from gitmesh.composefile.reconcile.merge_edits import (
-    IMPORT_RECORD,
     ComposeChange,
     initial_files,
     previous_draft,
@@ -43,6 +42,7 @@ from gitmesh.core.model.mesh import Json, Node
 from gitmesh.images.registry import Images, inspect_images
 from gitmesh.images.update import architecture_mismatch
 from gitmesh.repo.git.history import files_at
+from gitmesh.repo.git.path_grammar import IMPORT_RECORD
 from gitmesh.repo.git.run import RepoError
 from gitmesh.repo.load.override import OVERRIDE
 from gitmesh.repo.yaml.document import read

@@ -24,8 +24,9 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.shipped import unused_starter_files
 from gitmesh.composefile.common.value import ComposeLine
 from gitmesh.composefile.emit.module_yaml import UnwritableModuleError
-from gitmesh.composefile.reconcile.merge_edits import IMPORT_RECORD, missing_env_file, why_damaged
+from gitmesh.composefile.reconcile.merge_edits import missing_env_file, why_damaged
 from gitmesh.credentials.words import to_module_name
+from gitmesh.repo.git.path_grammar import IMPORT_RECORD
 
 
 @contextmanager

@@ -77,7 +77,7 @@ def lint_folder(
     else:
         found = linted(tree.files, tree.refusals, plaintext_password_warnings)
     if found.refusals:
-        from gitmesh.app.checks.inherited_findings import downgrade_inherited  # loads the importer
+        from gitmesh.app.checks.inherited_findings import downgrade_inherited  # few lints need it
 
         found = downgrade_inherited(found, tree.files)
     return found, tree.files

@@ -18,10 +18,10 @@ from gitmesh.composefile.emit.module_yaml import BLOCKS, format_document, put_fo
 from gitmesh.composefile.read.load import Project
 from gitmesh.composefile.reconcile.carry_over import mounts_file, similarity
 from gitmesh.core.model.mesh import Json
+from gitmesh.repo.git.path_grammar import IMPORT_RECORD
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import UneditableError, drop
 
-IMPORT_RECORD = "imported.yaml"
 _HEAD = (
     b"# What `gitmesh import` wrote last. By it your own edits of the module are known; leave it as it is.\n"
 )

@@ -30,17 +30,26 @@ from gitmesh.composefile.secrets.public_values import public_values
 from gitmesh.composefile.secrets.reused_values import reused_external_secrets
 from gitmesh.composefile.secrets.secret import ComposeSecret, unset_variable
 from gitmesh.composefile.secrets.suspected import suspected_secrets
-from gitmesh.core.model.reference import Text, references
+from gitmesh.core.model.reference import Text
 from gitmesh.credentials import patterns
+from gitmesh.credentials.embedded import (
+    ACCOUNT,
+    ADDRESS,
+    MEMBER,
+    OPTION,
+    SCRAMBLED,
+    TOKEN,
+    WITH_UID,
+    has_random_part,
+    is_list,
+)
 from gitmesh.credentials.words import (
     PUBLIC_KEY,
-    URL_CREDENTIAL,
     SecretOrigin,
     is_common_word,
     is_external_key,
     is_password,
     is_reference,
-    is_scrambled,
     is_secret,
     looks_generated,
     may_hold_login,
@@ -49,9 +58,6 @@ from gitmesh.credentials.words import (
     words,
 )
 
-_ADDRESS = re.compile(
-    rf"(?P<head>[A-Za-z][A-Za-z0-9+.-]{{0,63}}://[^:/@\s]*:)(?P<value>{URL_CREDENTIAL})(?=@)"
-)
 _DELIMITER = re.compile(r"[@\s\"'|;&)]")
 _FIELD = re.compile(r"(?<=[=:|,;])[^\s\"'=:|,;&@]{4,}")
 """A field of a connection string, in any syntax."""
@@ -66,41 +72,8 @@ _LOGIN = re.compile(
     r"(?P<head>(?:^|,)[\w.@+-]+:|^neo4j/)(?P<value>(?![0-9]+(?:,|$))[^\s:/]{3,})(?=$|,[\w.@+-]+:)"
 )
 """A combined user name and password."""
-_ACCOUNT = re.compile(
-    r"(?P<head>(?:^| )[a-z_][\w.-]*(?P<between>[:;]))"
-    r"(?P<value>(?![0-9]+\b)[^\s:;/]{3,})(?=(?P=between)(?:[0-9]+|e|)(?:(?P=between)| |$)|(?<=[^:])$)"
-)
-"""A login in the format of SFTP and Samba servers: `ann:x:1001`, `ann;x`."""
-_WITH_UID = re.compile(
-    r"[a-z_][\w.-]*:[^\s:/]{3,}:(?:e:)?(?:[0-9]{4}|:)(?::\S*)?|[a-z_][\w.-]*;[^\s;/]{3,}(?:;\w*)*"
-)
-"""An account of that format that is recognisable regardless of its variable."""
 _OUTSIDE = re.compile(r"@(?!127\.)(?P<host>[\w-]+(?:\.[\w-]+)+)")
-_OPTION_NAME = r"[\w-]*(?:password|passwd|requirepass|secret|token|PASSWORD|PWD|SECRET|TOKEN)"
-_OPTION = re.compile(
-    rf"(?P<head>(?:^|(?<=[\s\"']))(?:-p|-a\s+|-pw\s+|(?:--?|(?=[A-Z]))(?P<name>{_OPTION_NAME})[= ])[\"']?)"
-    r"(?P<value>(?!-|:'|=>?\s)[^\s\"'|;&)]+)"
-)
-"""The value of a command option or inline variable that is named like a secret."""
-_MEMBER = re.compile(
-    r"""(?P<head>["'](?P<name>[\w.-]+)["']\s*(?::|=>|\]\s*=)\s*(?P<quote>["']))"""
-    r"(?P<value>(?:\\.|(?!(?P=quote))[^\\\n])+)(?=(?P=quote))"
-)
-"""A quoted key and string value in JSON, Python, PHP or Ruby."""
-_TOKEN = re.compile(
-    r"(?<![A-Za-z0-9:/.-])[A-Za-z0-9+_]{16,}={0,2}(?![A-Za-z0-9/.-])|(?<=[a-z]:)[A-Za-z0-9+_]{16,}={0,2}(?![A-Za-z0-9/.-])"
-)
-"""A word that could be random and is not part of a path, digest or name."""
-_SCRAMBLED = re.compile(
-    r"""(?<![^\s"'=:])(?!\$)(?:(?=[\w+-]*+[!@#$%^&*?~])[\w!@#$%^&*?~+-]{17,}+|[\w+/]{16,}+==?"""
-    r"""|[\w+]*+[.-][\w+.-]*+={0,2})(?![^\s"',;])"""
-    r"""|(?<=\w/)[\w+/]{16,}+==?(?![^\s"',;?])"""
-)
-"""A password-manager password, base64 (also at the end of a path) or a signed token. The whole word is secret
-even if only part of it looks random."""
 _NONE: Variables = {}
-_WINDOW = 4096
-"""The number of characters that `holds_password` searches at once."""
 
 
 @dataclass(slots=True)
@@ -136,9 +109,7 @@ class Secrets:
 
     def is_public(self, value: str) -> bool:
         """Return whether `value` is a public value or a random-looking part of one."""
-        return value in self.public or (
-            any(value in each for each in self.public) and _has_random_part(value)
-        )
+        return value in self.public or (any(value in each for each in self.public) and has_random_part(value))
 
     def mark_supplied(self, secret: ComposeSecret, why: str, *, is_suspected: bool = False) -> None:
         """Make a secret operator-supplied so that it keeps its value.
@@ -254,19 +225,19 @@ class Secrets:
                 text = self._replace_known(text, known)
         for name, pattern in patterns.ISSUED:
             text = replace_matches(text, pattern, partial(self._replace_issued, name, at))
-        for pattern in (_ADDRESS, *patterns.LOGINS):
+        for pattern in (ADDRESS, *patterns.LOGINS):
             text = replace_matches(text, pattern, lambda found: self._replace_match(found, "password", at))
         if words(variable) & _LOGINS:
             text = replace_matches(text, _LOGIN, lambda found: self._replace_match(found, variable, at))
-        if words(variable) & {"USER", "USERS"} or _WITH_UID.fullmatch(value.text):
-            text = replace_matches(text, _ACCOUNT, partial(self._replace_issued, "password", at))
+        if words(variable) & {"USER", "USERS"} or WITH_UID.fullmatch(value.text):
+            text = replace_matches(text, ACCOUNT, partial(self._replace_issued, "password", at))
         if variable:
-            text = replace_matches(text, _MEMBER, lambda found: self._replace_member(found, variable, at))
+            text = replace_matches(text, MEMBER, lambda found: self._replace_member(found, variable, at))
         for pattern in patterns.BLOCK_SETTINGS:
             text = replace_matches(text, pattern, partial(self._replace_block, at))
         for pattern in patterns.DELIMITED_SETTINGS:
             text = replace_matches(text, pattern, partial(self._replace_setting, variable, at))
-        text = replace_matches(text, _OPTION, lambda found: self._replace_option(found, at))
+        text = replace_matches(text, OPTION, lambda found: self._replace_option(found, at))
         for known in sorted(self._known_values_in(text), key=len, reverse=True):
             if known in own or self._is_distinctive(known):
                 text = self._replace_known(text, known)
@@ -277,9 +248,9 @@ class Secrets:
             text = replace_matches(text, pattern, partial(self._replace_setting, variable, at))
         for doubted in sorted(self.suspects.keys_in(value.text), key=len, reverse=True):
             # Replace the whole value first, or only its random-looking part would be removed.
-            if _has_random_part(doubted):
+            if has_random_part(doubted):
                 text = replace_matches(text, re.compile(re.escape(doubted)), self._replace_suspect)
-        text = self._replace_random(text, _SCRAMBLED, variable, at)
+        text = self._replace_random(text, SCRAMBLED, variable, at)
         return self.replace_certain(text, at)
 
     def is_certain(self, value: str) -> bool:
@@ -290,14 +261,14 @@ class Secrets:
             UNSET_PATTERN,
             *(each for name, each in patterns.ISSUED if name in ("password-hash", "token")),
         )
-        is_random = _SCRAMBLED.fullmatch(value) and _has_random_part(value)
+        is_random = SCRAMBLED.fullmatch(value) and has_random_part(value)
         return bool(is_random) or looks_generated(value) or any(each.fullmatch(value) for each in forms)
 
     def replace_certain(self, text: Text, at: ComposeLine) -> Text:
         """Replace the known and the clearly random values in `text`."""
         for known in sorted(filter(self._is_distinctive, self._known_values_in(text)), key=len, reverse=True):
             text = self._replace_known(text, known)
-        return self._replace_random(self.replace_words(text, 8), _TOKEN, "", at)
+        return self._replace_random(self.replace_words(text, 8), TOKEN, "", at)
 
     def replace_suspects(self, text: Text, original: ComposeValue) -> Text:
         """Replace suspected secrets in `text`, which is the partly rewritten `original`.
@@ -380,8 +351,7 @@ class Secrets:
                 self.add(name, text, at, SecretOrigin.HANDED).is_suspected = True
             return self.reference(self.by_value[text])
 
-        is_list = "[" in found["head"] or value.startswith(("- ", '"', "'"))
-        if is_list and not patterns.BYTES.fullmatch(value):
+        if is_list(found):
             return found["head"], *replace_matches(
                 (value,), patterns.ITEM, lambda item: handed_reference(item[0])
             )
@@ -397,7 +367,7 @@ class Secrets:
         """Replace random-looking matches of `word` with supplied secrets, as their origin is unknown."""
 
         def handed_reference(found: re.Match[str]) -> Text | None:
-            if found["public"] or not _has_random_part(found[0]):
+            if found["public"] or not has_random_part(found[0]):
                 return None
             return self.reference(self.add(variable or "token", found[0], at, SecretOrigin.HANDED))
 
@@ -429,28 +399,10 @@ class Secrets:
         return text
 
 
-def _has_random_part(text: str) -> bool:
-    return is_scrambled(text) or any(map(looks_generated, _TOKEN.findall(text)))
-
-
 def _is_unset_address(variable: str, value: str) -> bool:
     """Return whether `value` is an unset variable for an address that may include a login."""
     own = unset_variable(value)
     return bool(own) and (may_hold_login(variable) or may_hold_login(own))
-
-
-def holds_password(text: str) -> bool:
-    """Return whether an import would recognise part of `text` as a secret by its format."""
-    # Several patterns take quadratic time, so overlapping windows keep the cost linear. A public key would
-    # look like a secret once a window has cut off its heading.
-    if len(text) > _WINDOW:
-        text = re.sub(PUBLIC_KEY, " ", text)
-    step = _WINDOW // 2
-    for start in range(0, max(len(text) - step, 1), step):
-        window = ComposeValue(text[start : start + _WINDOW], ComposeLine("", 1))
-        if any(references(Secrets().replace_all(window, variable="value"))):
-            return True
-    return False
 
 
 def collect_secrets(
@@ -480,7 +432,7 @@ def collect_secrets(
                 found.add(variable, value.text, value.at, SecretOrigin.HANDED)
             elif "://" not in value.text and (is_secret(variable, value.text) or looks_generated(value.text)):
                 found.add(variable, value.text, value.at)
-            for inner in _ADDRESS.finditer(value.text):
+            for inner in ADDRESS.finditer(value.text):
                 if not found.is_variable(inner["value"], value.text):
                     found.add(
                         unset_variable(inner["value"]) or variable, inner["value"], value.at, in_url=True
@@ -499,7 +451,7 @@ def collect_secrets(
     needed |= {unset_mark(name) for name in project.sections.get("secrets", {})}
     receivers, embedded = _receivers(found, project), _embedded_values(found, project)
     ours = project.own_names
-    outside = {each["value"] for each in _ADDRESS.finditer(everywhere) if found.login_origin(each)}
+    outside = {each["value"] for each in ADDRESS.finditer(everywhere) if found.login_origin(each)}
     # A module cannot percent-encode a secret, so both forms keep their values.
     encoded = [each for each in found.by_value if unquote(each) != each and unquote(each) in found.by_value]
     for secret in found.by_value.values():

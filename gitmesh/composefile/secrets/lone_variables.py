@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from gitmesh.composefile.secrets.collect import holds_password
 from gitmesh.composefile.secrets.suspected import suspected_secrets
+from gitmesh.credentials.embedded import holds_password
 from gitmesh.credentials.words import WORD_LISTS, ends_as_secret, is_secret, last_word, random_words, words
 
 _SWITCH = re.compile(r"(?i)|true|false|yes|no|on|off|none|null|[01]")

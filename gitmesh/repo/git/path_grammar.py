@@ -23,6 +23,8 @@ SOURCE_LIMIT = 1 << 20
 """Maximum bytes of a module's supporting file."""
 SOURCE_DEPTH = 4
 """Maximum path components below a module's directory: three directories and a file."""
+IMPORT_RECORD = "imported.yaml"
+"""The file in a module's directory that records its last import."""
 _NAME = re.compile(NAME)
 _HANDED = re.compile(rf"(?:{_NAME.pattern})(?:@{_NAME.pattern}\.{_NAME.pattern})?", re.ASCII)
 _COMMON_DOCUMENT = re.compile(rf"(?:nodes|assignments/[^/]+)/(?:{NAME})\.yaml")

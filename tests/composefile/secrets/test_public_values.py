@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from gitmesh.composefile.secrets.collect import holds_password
+from gitmesh.credentials.embedded import holds_password
 from tests.composefile.drafts import draft_compose, run_import
 
 COMMIT = "9fceb02d0ae598e95dc970b74767f19372d61af8"
