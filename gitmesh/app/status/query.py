@@ -14,8 +14,6 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError
 from gitmesh.app.names import select_ids
 from gitmesh.app.status.mesh_status import collect_status, open_readable
-from gitmesh.app.status.pinned_tags import with_pinned_tags
-from gitmesh.app.status.superseded_images import with_superseded_images
 from gitmesh.app.workspace.checkout import Checkout, find_mesh_folder, open_mesh, open_settings
 from gitmesh.assess.expiry import first_expired
 from gitmesh.assess.overview import Overview
@@ -41,6 +39,8 @@ class StaleError(CommandError):
 
 def read_status(repo: Path | None, credentials: Path | None = None) -> Overview:
     """Fetch the nodes' reports and return the mesh's status with its causes. Raises `CommandError`."""
+    from gitmesh.app.status.superseded_images import with_superseded_images  # late, to keep `list` fast
+
     with status_errors(repo):
         status = collect_status(repo, credentials)
         return Overview.of(with_superseded_images(status, find_mesh_folder(repo, None)))
@@ -48,6 +48,8 @@ def read_status(repo: Path | None, credentials: Path | None = None) -> Overview:
 
 def read_status_with_versions(repo: Path | None, credentials: Path | None) -> Overview:
     """Like `read_status`, but also search the history for edited image tags and previews' expiry."""
+    from gitmesh.app.status.pinned_tags import with_pinned_tags  # imported late to keep `status` fast
+
     with status_errors(repo):
         status, checkout = collect_status(repo, credentials), open_settings(repo)
         return Overview.of(_with_preview_expiry(with_pinned_tags(status, checkout), checkout))

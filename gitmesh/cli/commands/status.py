@@ -61,7 +61,7 @@ def status(
     """Show the mesh's health, problems and suggested fixes.
 
     Reads the nodes' signed reports. Run it in a clone that can reach origin. Pass the NAME of a node, module,
-    assignment or environment to see its details.
+    assignment or environment to see its details. Edits that this clone has not published are listed last.
 
     Exits with 0 if nothing has failed, even if services are waiting; 1 if something failed or is overdue, or
     origin cannot be read; and 75 if the deployment has expired or fails verification.
@@ -76,10 +76,13 @@ def status(
         _run_alerts_job(memory)
         return
 
+    from msgspec import to_builtins
+
     from gitmesh.app.remote.access import ssh_prefix_lookup, warn_if_demo_is_stopped
+    from gitmesh.app.status.local_edits import find_local_edits
     from gitmesh.app.status.query import expand_environments, expiry_error, filter_status, read_status
     from gitmesh.cli.output.screen import stdout_screen
-    from gitmesh.report.status.mesh import as_json, diagnosis_lines, render
+    from gitmesh.report.status.mesh import as_json, diagnosis_lines, render, unpublished_lines
 
     warn_if_demo_is_stopped(repo)
     shown, ssh = "", ssh_prefix_lookup(repo)
@@ -99,13 +102,19 @@ def status(
             _fail(error, form)
         news = render(overview.without_ages(), ssh, verbose=verbose) if watch else ""
         if not watch or news != shown:
+            local = find_local_edits(repo, overview.status.commit)
             if form == "json":
-                click.echo(json.dumps(as_json(overview) | (_error_json(stale) if stale else {})))
+                document = as_json(overview) | ({"unpublished": to_builtins(local)} if local else {})
+                click.echo(json.dumps(document | (_error_json(stale) if stale else {})))
             else:
                 text = render(overview, ssh, verbose=verbose, screen=stdout_screen())
                 click.echo("\n" * bool(shown) + text, nl=False)
                 if pointers := diagnosis_lines(overview.status, names):
                     click.echo("\n".join(("", *pointers)))
+                if local:
+                    click.echo(
+                        "\n".join(("", *unpublished_lines(local.edits, local.command, stdout_screen())))
+                    )
         shown = news
         if stale and form != "json":
             raise stale

@@ -155,6 +155,12 @@ def render(
     return "\n\n".join("\n".join(part) for part in (headline, causes, notes, details) if part) + "\n"
 
 
+def unpublished_lines(edits: Sequence[str], command: str, screen: Screen) -> list[str]:
+    """Return the warning about `edits` that only this clone has, and the `command` that publishes them."""
+    text = f"this clone has unpublished edits: {join_with_and(edits, 12)}"
+    return [*_labelled("warning", text, screen), f"{_INDENT}to publish them: {safe(command)}"]
+
+
 def diagnosis_lines(status: MeshStatus, names: Sequence[str]) -> list[str]:
     """Return the commands that show what reports lack, if one of `names` is a service with a route."""
     routed = {name for id_, facts in status.services.items() if facts.urls for name in (id_, module_of(id_))}

@@ -1,0 +1,114 @@
+"""Describe the edits that exist only in this clone: uncommitted mesh files and unpushed commits."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh.app.workspace.checkout import find_mesh_folder, open_mesh, open_settings
+from gitmesh.app.workspace.local_git import committed_bytes, git_output
+from gitmesh.core.model.mesh import REVOKED_STATES, Json
+from gitmesh.repo.git.path_grammar import PathMeaning, Shape, classify_path
+from gitmesh.repo.git.tree import unadded_files
+from gitmesh.repo.yaml.document import read
+
+
+class LocalEdits(Struct, frozen=True):
+    """The `edits` in words, their `files`, the unpushed `commits`, and the `command` that publishes them."""
+
+    edits: Sequence[str]
+    files: Sequence[str]
+    commits: Sequence[str]
+    command: str
+
+
+def find_local_edits(repo: Path | None, deployed: str) -> LocalEdits | None:
+    """Compare the working tree with its last pushed commit. `deployed` is known to be pushed."""
+    folder = find_mesh_folder(repo, None)
+    listing = ("rev-list", "--boundary", "--ignore-missing", "HEAD", "--not", "--remotes=origin", deployed)
+    listed = (git_output(folder, *listing, "--") or "").split()
+    commits = [each for each in listed if not each.startswith("-")]
+    pushed = [each.removeprefix("-") for each in listed if each.startswith("-")]
+    base = (git_output(folder, "merge-base", "HEAD", *pushed) if pushed else None) or "HEAD"
+    paths = _changed_files(folder, base)
+    if commits:  # a squash merge has published the files, but not the commits
+        paths &= _changed_files(folder, "origin/main") | _changed_files(folder, "HEAD")
+    paths |= _new_files(folder)
+    if not paths:
+        return None
+    edits = dict.fromkeys(_describe(folder, base, path) for path in sorted(paths))
+    return LocalEdits(list(edits), sorted(paths), commits, _publish_command(folder, repo))
+
+
+def _changed_files(folder: Path, base: str) -> set[str]:
+    listing = ("--no-optional-locks", "diff", "--name-only", "--no-renames", "--relative", "-z", base, "--")
+    paths = (git_output(folder, *listing) or "").split("\0")[:-1]
+    return {each for each in paths if _meaning(each) in (PathMeaning.DOCUMENT, PathMeaning.SOURCE)}
+
+
+def _new_files(folder: Path) -> set[str]:
+    """Return the untracked files that the mesh reads. Only the modules tell their files from strays."""
+    meanings = {path: _meaning(path) for path in unadded_files(folder)}
+    found = {path for path, meaning in meanings.items() if meaning is PathMeaning.DOCUMENT}
+    if PathMeaning.SOURCE in meanings.values():
+        from gitmesh.app.checks.git_hints import mesh_files_among  # imported late because it is slow
+
+        found.update(mesh_files_among(open_mesh(folder, quiet=True), meanings))
+    return found
+
+
+def _meaning(path: str) -> object:
+    parts = path.split("/")
+    parents = ("/".join(parts[:depth]) for depth in range(1, len(parts)))
+    is_reached = all(classify_path(each, Shape.FOLDER) is PathMeaning.FOLDER for each in parents)
+    return classify_path(path, Shape.FILE) if is_reached else PathMeaning.IGNORED
+
+
+def _describe(folder: Path, base: str, path: str) -> str:
+    match path.removesuffix(".yaml").split("/"):
+        case ["assignments", node, name]:
+            return f"{_verb(folder, base, path)} {name}@{node}"
+        case ["spreads", name]:
+            return f"{_verb(folder, base, path)} {name}"
+        case ["nodes", name]:
+            return f"{_verb(folder, base, path)} the node {name}"
+        case ["handed", name]:
+            return f"{_verb(folder, base, path)} the secret {name}"
+        case ["modules", name, *_]:
+            return f"{_verb(folder, base, f'modules/{name}/module.yaml')} the module {name}"
+        case ["catalogue", name, *_]:
+            return f"change the catalogue {name}"
+        case ["rotations"] | ["rotations.d", _]:
+            return "rotate secrets"
+        case ["purges"] | ["purges.d", _]:
+            return "purge data"
+        case _:
+            return f"change {path}"
+
+
+def _verb(folder: Path, base: str, path: str) -> str:
+    file = folder / path
+    old, new = committed_bytes(folder, base, f"./{path}"), file.read_bytes() if file.is_file() else None
+    if (old is None) != (new is None):
+        return "add" if old is None else "remove"
+    before, after = (_top_level(each) for each in (old, new))
+    if bool(before.get("stopped")) != bool(after.get("stopped")):
+        return "stop" if after.get("stopped") else "resume"
+    is_revoked = after.get("state") in REVOKED_STATES and before.get("state") not in REVOKED_STATES
+    return "revoke" if is_revoked else "change"
+
+
+def _top_level(blob: bytes | None) -> dict[str, Json]:
+    document, _ = read("", blob or b"")
+    return document if isinstance(document, dict) else {}
+
+
+def _publish_command(folder: Path, repo: Path | None) -> str:
+    command, branch = "gitmesh sync --commit", git_output(folder, "branch", "--show-current")
+    if branch != "main" and not (branch and open_settings(folder).mesh.forge):
+        merged = shlex.quote(branch or git_output(folder, "rev-parse", "--short", "HEAD") or "HEAD")
+        command = f"git switch main && git merge {merged} && {command}"
+    return command if repo is None else f"cd {shlex.quote(str(repo))} && {command}"
