@@ -255,9 +255,14 @@ def explain_topics(ctx: click.Context, param: click.Parameter, incomplete: str) 
 
 def revisions(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     """Complete branches, tags and HEAD."""
+    from gitmesh.app.errors import CommandError
+    from gitmesh.app.workspace.checkout import find_default_mesh
     from gitmesh.repo.git.run import environment, git_command_for
 
-    where = git_command_for(Path(ctx.params.get("repo") or "."))
+    try:
+        where = git_command_for(ctx.params.get("repo") or find_default_mesh() or Path())
+    except CommandError:
+        return []
     asked = ("for-each-ref", "--format=%(refname:short)", "refs/heads", "refs/remotes", "refs/tags")
     done = subprocess.run(
         [*where, *asked], env=environment(None), capture_output=True, text=True, check=False
@@ -273,9 +278,11 @@ def deployed_revisions(ctx: click.Context, parameter: click.Parameter, incomplet
 @_completer
 def _history_commits(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
     from gitmesh.app.status.service_history import ServiceHistory
+    from gitmesh.app.workspace.checkout import find_mesh_folder
     from gitmesh.assess.history import SHORT_COMMIT
 
     name = module_of(ctx.params.get("service") or ctx.args[0])
-    history = ServiceHistory(ctx.params.get("repo") or Path(), f"refs/remotes/origin/{mesh.branch}", Record())
+    folder = find_mesh_folder(ctx.params.get("repo"), None)
+    history = ServiceHistory(folder, f"refs/remotes/origin/{mesh.branch}", Record())
     entries = history.entries(lambda id_: module_of(id_) == name)
     return (each.commit[:SHORT_COMMIT] for each in islice(entries, _MAX_COMMITS))

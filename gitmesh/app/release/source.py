@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from pathlib import Path
 
 from msgspec import Struct
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.log import warn
-from gitmesh.app.workspace.checkout import find_enclosing_mesh, find_mesh_folder
+from gitmesh.app.workspace.checkout import (
+    announce_mesh,
+    find_enclosing_mesh,
+    find_mesh_folder,
+    remembered_meshes,
+)
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted
-from gitmesh.text.safe import safe
+from gitmesh.repo.git.run import query_git
 
 _DOCKERFILES = ("Dockerfile", "Containerfile")
 _HASH_LENGTH = 8
@@ -41,6 +46,13 @@ class BuildSource(Struct, frozen=True, kw_only=True):
         `image update` would give one service the image of another.
         """
         return f"{self.label}-{image_id.removeprefix('sha256:')[:_HASH_LENGTH]}"
+
+    def includes(self, tag: str) -> bool:
+        """Return whether `tag` is a build of this commit or an ancestor, without uncommitted changes."""
+        built = re.fullmatch("git-([0-9a-f]+)-[0-9a-f]+", tag)
+        if not (built and self.commit):
+            return False
+        return query_git(self.folder, "merge-base", "--is-ancestor", built[1], self.commit).returncode == 0
 
     def git_warning(self) -> str | None:
         if self.commit is None:
@@ -84,19 +96,12 @@ def locate_mesh(repo: Path | None, source: Path, name: str) -> Path:
 
     Raises CommandError.
     """
-    if repo is None and find_enclosing_mesh() is None:
-        remembered = git_output(source, "config", "--local", "--get", _mesh_key(name))
-        if remembered and Path(remembered, "mesh.yaml").is_file():
-            warn(safe(f"using the mesh in {remembered}"))
-            return Path(remembered)
+    if repo is None and find_enclosing_mesh() is None and (remembered := remembered_meshes(source, name)):
+        return announce_mesh(remembered[0])
     return find_mesh_folder(repo, None).resolve()
 
 
 def remember_mesh(source: BuildSource, name: str, mesh: Path) -> None:
     """Store the path of the mesh's clone in the git configuration of the application's clone."""
     if source.commit:
-        git_output(source.folder, "config", "--local", "--", _mesh_key(name), str(mesh))
-
-
-def _mesh_key(name: str) -> str:
-    return f"gitmesh.{name}.repo"
+        git_output(source.folder, "config", "--local", "--", f"gitmesh.{name}.repo", str(mesh))

@@ -320,8 +320,12 @@ def with_route(text: str, node: str, repo: Path | None) -> str:
 
 
 def in_a_clone() -> bool:
-    """Return whether the current directory or one of its parents has a mesh.yaml."""
-    return any((each / "mesh.yaml").is_file() for each in (Path(), *Path().resolve().parents))
+    """Return whether the current directory belongs to a mesh, or to an application of exactly one mesh."""
+    from gitmesh.app.workspace.checkout import find_default_mesh
+
+    with suppress(CommandError):
+        return find_default_mesh() is not None
+    return False
 
 
 @contextmanager

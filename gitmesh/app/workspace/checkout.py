@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Iterable, Mapping
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,10 +19,12 @@ from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
 from gitmesh.repo.git.approved_commit import approved_commit, fetch_deployed
 from gitmesh.repo.git.last_record import last_record
+from gitmesh.repo.git.run import query_git
 from gitmesh.repo.git.tree import open_staged, open_tree, open_working_tree, unmerged_files
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.cache import Cache
 from gitmesh.repo.yaml.git_artifacts import unmerged_refusal
+from gitmesh.text.safe import safe
 
 if TYPE_CHECKING:
     from gitmesh.core.resolve.resolver import Resolution
@@ -232,14 +235,44 @@ def find_enclosing_mesh() -> Path | None:
     return _first_mesh_folder((Path(), *Path().resolve().parents))
 
 
+def remembered_meshes(application: Path, service: str = ".+") -> list[Path]:
+    """Return the existing mesh clones to which the clone around `application` has released the service."""
+    listed = query_git(
+        application, "config", "--local", "--null", "--get-regexp", rf"^gitmesh\.{service}\.repo$"
+    )
+    folders = {Path(each.partition("\n")[2]) for each in os.fsdecode(listed.stdout).split("\0")[:-1]}
+    return sorted(each for each in folders if (each / "mesh.yaml").is_file())
+
+
+def find_default_mesh() -> Path | None:
+    """Return the mesh around the current directory, or else that of the application's clone around it.
+
+    Raises MeshNotFoundError if the application was released to several meshes.
+    """
+    if enclosing := find_enclosing_mesh():
+        return enclosing
+    remembered = remembered_meshes(Path())
+    if remembered[1:]:
+        listed = "".join(f"\n  {each}" for each in remembered)
+        message = f"this application was released to several meshes; choose one with --repo:{listed}"
+        raise MeshNotFoundError(message, "gitmesh status --repo FOLDER")
+    return announce_mesh(remembered[0]) if remembered else None
+
+
+@cache  # a command looks for its mesh many times
+def announce_mesh(folder: Path) -> Path:
+    warn(safe(f"using the mesh in {folder}; run any suggested git commands there"))
+    return folder
+
+
 def _first_mesh_folder(folders: Iterable[Path]) -> Path | None:
     return next((each for each in folders if (each / "mesh.yaml").is_file()), None)
 
 
 def find_mesh_folder(repo: Path | None, revision: str | None) -> Path:
-    """Return `repo` or the nearest directory with a mesh.yaml. With `revision`, accept a bare repository."""
+    """Return `repo`, or else the default mesh. With `revision`, accept a bare repository."""
     folders = (Path(), *Path().resolve().parents) if repo is None else (repo,)
-    if found := _first_mesh_folder(folders):
+    if found := find_default_mesh() if repo is None else _first_mesh_folder(folders):
         return found
     if revision is not None:
         return folders[0]

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import announce_lock_wait
+from gitmesh.app.workspace.checkout import find_default_mesh
 from gitmesh.app.workspace.local_git import clone_origin_url, git_output, state_folder
 from gitmesh.repo.git.run import Access
 
@@ -44,13 +45,13 @@ def operator_access(folder: Path, credentials: Path | None) -> Access:
 def open_origin(
     repo: Path | None, url: str | None, credentials: Path | None, now: int, restored: bool
 ) -> Origin:
-    """Return the origin of the clone at `repo` (default: the current directory); `url` overrides it.
+    """Return the origin of the clone at `repo` (default: the current mesh); `url` overrides it.
 
     Fetched data is cached in the clone's git directory. Raises CommandError.
     """
     from gitmesh.deploy.remote_state import Origin
 
-    folder = repo or Path()
+    folder = repo or find_default_mesh() or Path()
     state = state_folder(folder)
     if state is None:
         raise CommandError(f"{folder.resolve()} is not a clone of the mesh repository", "git clone URL")

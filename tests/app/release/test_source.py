@@ -50,6 +50,8 @@ def test_application_remembers_the_mesh_of_each_service(tmp_path, monkeypatch):
     remember_mesh(source_of(application), "shop", mesh)
     assert locate_mesh(None, application, "shop") == mesh
     assert locate_mesh(other, application, "shop") == other
+    remember_mesh(source_of(application), "shop-test", other)
+    assert locate_mesh(None, application, "shop") == mesh
     with pytest.raises(MeshNotFoundError):
         locate_mesh(None, application, "blog")
     monkeypatch.chdir(other)
