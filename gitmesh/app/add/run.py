@@ -17,6 +17,12 @@ from gitmesh.app.add.draft import Addition, DraftListener, changed_paths
 from gitmesh.app.add.image import ImageAddition, with_digest, with_image
 from gitmesh.app.add.image_request import ImagePrompter, ImageRequest
 from gitmesh.app.add.instance import source_module
+from gitmesh.app.add.proposed_options import (
+    ProposedOptions,
+    digest_options,
+    proposed_options,
+    remember_options,
+)
 from gitmesh.app.add.unfinished import added_node, adds_only
 from gitmesh.app.add.variables import check_draft, prepare_with_variables, rehearse
 from gitmesh.app.add.wiring import Connection, connections
@@ -32,6 +38,7 @@ from gitmesh.app.images.bundled import (
 from gitmesh.app.nodes.proxy_setup import proxy_instructions
 from gitmesh.app.nodes.site import Site, SiteProbe, first_login, read_secret
 from gitmesh.app.publish.base import Base, prepare_clone
+from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.publish.publisher import MeshChange, commit_without_push, publish
 from gitmesh.app.publish.pull_requests import PushedBranch, ensure_pull_request, proposed_changes
 from gitmesh.app.remote.access import Route, require_real_mesh, route_to
@@ -65,6 +72,19 @@ class AddRequest(Struct, frozen=True, kw_only=True):
     """A `.env` file with variables for the service."""
     image: ImageRequest | None = None
     """The image from which to write the module `instance_of` or `name`, unless the mesh has that module."""
+    options_digest: str | None = None
+    """Identifies the options as the operator gave them. It is empty if there are none."""
+
+    def with_digest(self, *others: object) -> AddRequest:
+        """Return the request with `options_digest`. `others` are further options, or false if not given."""
+        if self.options_digest is not None:
+            return self
+        image = self.image and (self.image.reference, self.image.options)
+        options = (self.wishes != AssignOptions() and self.wishes, self.instance_of, image, *others)
+        if not any((*options, self.secrets, self.variable_file)):
+            return replace(self, options_digest="")
+        digest = digest_options(self.name, options, self.secrets, self.variable_file)
+        return replace(self, options_digest=digest)
 
 
 class AddResult(Struct, frozen=True, kw_only=True):
@@ -116,8 +136,11 @@ def add_service(
         require_real_mesh(request.folder, "add")
     base = _update_clone(request, listener)
     head, tree = open_mesh(request.folder, base.commit), open_mesh(request.folder)
+    request = request.with_digest()
     if proposed := find_proposed(request, base, head):
         return proposed
+    if earlier := _proposals(request, base, head):  # a correction also waits for a merge
+        request = replace(request, pull_request=True)
     source = source_module(tree, name, request.instance_of)
     alerts = None
     if is_bundled_alerts(tree, source) and not request.image:
@@ -151,6 +174,12 @@ def add_service(
         change = replace(change, files=with_digest(change.files, image.image, request.image.push()))
         after = after.with_files(change.files)
     added = _publish(request, base, change, node, listener)
+    if added and added.pull_request:
+        branch, drafts = added.pull_request.branch, changed_paths(head, tree) & change.files.keys()
+        remember_options(request.folder, branch, ProposedOptions(request.options_digest or "", drafts))
+        added = replace(
+            added, notes=[*added.notes, *(_replaced_note(each) for each in earlier if each != branch)]
+        )
     if added is None and alerts:
         added = _test_alerts(request, after, node, listener)
     added = added or _wait_until_running(request, after, node, listener)
@@ -240,22 +269,43 @@ def _update_clone(request: AddRequest, listener: AddListener) -> Base:
 
 
 def find_proposed(request: AddRequest, base: Base, head: Checkout) -> AddResult | None:
-    """Return the result of an earlier run whose pull request is not merged yet."""
-    if base.branch != "main":
-        return None
-    name = request.name
-    for branch, change in proposed_changes(base.clone).items():
+    """Return the result of an earlier run whose pull request is not merged yet, unless the options differ.
+
+    Raises CommandError if other options need the operator's files, which that run moved to its branch.
+    """
+    name, proposals = request.name, _proposals(request, base, head)
+    recorded = {branch: proposed_options(request.folder, branch) for branch in proposals}
+    for branch, change in proposals.items():
+        if request.options_digest in ("", recorded[branch].digest) and (node := added_node(change, name)):
+            proposal = ensure_pull_request(request.folder, branch, f"Add {name}@{node}")
+            resolution, refused = change.after.resolve()
+            wired = [] if refused else list(connections(resolution, f"{name}@{node}"))
+            return replace(_pull_request_result(base, name, node, proposal), connections=wired)
+    for branch, options in recorded.items():
+        if options.drafts and base.clone.uncommitted().isdisjoint(options.drafts):
+            raise CommandError(
+                f"the branch {branch} proposes {name} with other options, and has the files that you wrote\n"
+                "restore those files, then repeat this command:",
+                shlex.join(("git", "restore", f"--source=origin/{branch}", "--", *sorted(options.drafts))),
+            )
+    return None
+
+
+def _proposals(request: AddRequest, base: Base, head: Checkout) -> dict[str, CommittedChange]:
+    """Return the unmerged additions of the requested service by branch, newest first."""
+    name, found = request.name, {}
+    for branch, change in (proposed_changes(base.clone) if base.branch == "main" else {}).items():
         node = added_node(change, name)
         is_requested = node == request.node or not (request.node or head.assignments_of(name))
         is_missing = f"{name}@{node}" not in head.mesh.assignments
         if node and is_requested and is_missing and adds_only(change, name):
-            proposal = ensure_pull_request(request.folder, branch, f"Add {name}@{node}")
-            resolution, refused = change.after.resolve()
-            wired = [] if refused else list(connections(resolution, f"{name}@{node}"))
-            found = replace(_pull_request_result(base, name, node, proposal), connections=wired)
-            kept = ["it keeps the image and the options that it was opened with"] if request.image else []
-            return replace(found, notes=[*found.notes, *kept])
-    return None
+            found[branch] = change
+    return found
+
+
+def _replaced_note(branch: str) -> str:
+    delete = f"git push origin --delete {shlex.quote(branch)}"
+    return f"warning: this replaces an earlier pull request, which has other options; to close that: {delete}"
 
 
 def _confirm_change(

@@ -11,7 +11,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.app.add.draft import changed_paths
-from gitmesh.app.add.image_request import NONE, ImageRequest
+from gitmesh.app.add.image_request import NONE, ImageOptions, ImageRequest
 from gitmesh.app.add.image_settings import check_options, decide_settings
 from gitmesh.app.add.run import AddListener, AddResult, add_service, find_proposed, select_image_node
 from gitmesh.app.edits.assign import AssignOptions
@@ -34,7 +34,7 @@ from gitmesh.app.release.proposals import mark_proposal
 from gitmesh.app.release.push_login import denied_login_error, find_push_login
 from gitmesh.app.release.request import ReleaseRequest, ReleaseResult
 from gitmesh.app.release.source import remember_mesh
-from gitmesh.app.release.supersede import ReleaseLabel, supersede_releases
+from gitmesh.app.release.supersede import ReleaseLabel, refuse_newer_pins, supersede_releases
 from gitmesh.app.release.target import (
     build_architecture,
     default_repository,
@@ -68,7 +68,7 @@ def release_source(request: ReleaseRequest, listener: AddListener) -> ReleaseRes
     base, head = _update_clone(clone, request)
     remember_mesh(request.source, service.name, service.folder)
     intent = decide_update(request, head) or decide_first_release(
-        request, head, open_for_images(clone.folder)
+        _with_options_digest(request), head, open_for_images(clone.folder)
     )
     listener.show_notes(intent.notes)
     release = _Release(intent.request, intent.action, listener, engine, clone)
@@ -77,6 +77,12 @@ def release_source(request: ReleaseRequest, listener: AddListener) -> ReleaseRes
     else:
         result = release.create_service(base, head)
     return replace(result, warnings=release.warnings)
+
+
+def _with_options_digest(request: ReleaseRequest) -> ReleaseRequest:
+    source, image = request.source, request.image_options
+    others = (image != ImageOptions() and image, request.repository, source.stage, source.arguments)
+    return replace(request, service=request.service.with_digest(*others))
 
 
 def _update_clone(clone: OperatorClone, request: ReleaseRequest) -> tuple[Base, Checkout]:
@@ -152,7 +158,9 @@ class _Release(Struct, frozen=True):
         if len(services) != len(ids):
             raise CommandError(f"{request.service.name} was moved or removed during the build", "git log")
         owners = pin_owners(head, services)
-        after = self._options.apply(head, services, self._lines(head, owners), image.facts)
+        current = self._lines(head, owners)
+        refuse_newer_pins(request.source, before=lines, now=current)
+        after = self._options.apply(head, services, current, image.facts)
         digest, lines = upload.push(image, self.listener), self._lines(after, owners)
         pins = self._pin(after, lines, upload, image, digest)
         changes = {path: after.files.get(path) for path in changed_paths(head, after)} | pins
@@ -186,6 +194,9 @@ class _Release(Struct, frozen=True):
         node = self._check_service(head, tree, repository)
         image = self._build(tree, [node])
         self._check_image(tree, repository, image)
+        name, (_, current) = request.service.name, _update_clone(self.clone, request)
+        if current.assignments_of(name):
+            raise CommandError(f"{name} was added during the build", f"gitmesh history {name}")
 
         registry = self._missing_registry(tree, repository, node)
         if registry and (waiting := self._add_registry(registry)):
@@ -290,6 +301,7 @@ class _Release(Struct, frozen=True):
             wishes=AssignOptions(),
             secrets={},
             variable_file=None,
+            options_digest="",
         )
         added = add_service(request, self.listener, self.request.prompter)
         if added.result == "running":

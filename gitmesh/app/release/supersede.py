@@ -1,4 +1,4 @@
-"""Close the pull requests of earlier releases, which would conflict with a newer one.
+"""Keep a newer release, and close the pull requests of earlier ones, which would conflict with it.
 
 Every forge closes a pull request whose branch is deleted. That needs only the right to push, and git refuses
 it if somebody has added to the branch, even a moment ago.
@@ -14,6 +14,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct, field
 
+from gitmesh.app.errors import CommandError
 from gitmesh.app.publish.labels import label_of, unedited_commit
 from gitmesh.app.release.source import BuildSource
 from gitmesh.app.workspace.local_git import git_output
@@ -67,6 +68,18 @@ class OtherReleases(Struct, frozen=True):
 
     closed: list[PullRequest] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+
+
+def refuse_newer_pins(source: BuildSource, *, before: Sequence[ImageLine], now: Sequence[ImageLine]) -> None:
+    """Raise CommandError if an image was pinned during the build, unless `source` includes its commit."""
+    known = {(each.keys, each.tag, each.digest) for each in before}
+    for line in now:
+        if (line.keys, line.tag, line.digest) not in known and not source.includes(line.tag):
+            raise CommandError(
+                f"{line.owner} got the image {line.tag} during the build, and it may be newer\n"
+                "nothing was pushed; to replace it, update the source if necessary and release again",
+                f"gitmesh history {line.owner}",
+            )
 
 
 def supersede_releases(clone: OperatorClone, own: ReleaseLabel, own_branch: str | None) -> OtherReleases:

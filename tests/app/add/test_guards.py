@@ -6,6 +6,7 @@ import pytest
 
 from gitmesh.app.add.unfinished import added_node, adds_only
 from gitmesh.app.publish.committed_change import CommittedChange
+from gitmesh.app.workspace.checkout import open_mesh
 from tests.app.publish.conditions import clone_state, pushed_branches
 from tests.app.publish.team import Team
 from tests.app.waiting.scripted_nodes import ScriptedNodes, node, runs, status
@@ -64,6 +65,33 @@ def test_a_pull_request_for_another_node_is_not_the_addition(world, nodes):
         first["pull_request"]["branch"] == again["pull_request"]["branch"] != other["pull_request"]["branch"]
     )
     assert {each["result"] for each in (first, other, again)} == {"awaits-merge"} and not nodes.readings
+
+
+def propose(world, *words):
+    return add(world, "notes@athens", *words)["pull_request"]["branch"]
+
+
+def test_a_repetition_keeps_its_pull_request_and_a_correction_gets_a_new_one(world, nodes, tmp_path):
+    def options(colour, password):
+        (file := tmp_path / "key").write_text(password)
+        return f"--set=env.COLOUR={colour}", f"--secret=env.KEY={file}"
+
+    first = propose(world, "--pr", *options("one", "Tulip-0123-1"))
+    assert propose(world, "--pr", *options("one", "Tulip-0123-1")) == first == propose(world)
+    corrected = add(world, "notes@athens", *options("two", "Tulip-0123-1"))
+    branch = corrected["pull_request"]["branch"]
+    assert open_mesh(world.bare, branch).mesh.assignments["notes@athens"].values["env.COLOUR"] == "two"
+    assert any(first in each for each in corrected["notes"])
+    assert propose(world, "--pr", *options("two", "Tulip-0123-2")) not in (first, branch)
+
+
+def test_a_correction_needs_the_files_that_moved_to_the_pull_request(world, nodes):
+    world.write("modules/notes/module.yaml", f"{MODULE}    env: {{MINE: x}}\n")
+    propose(world, "--pr", "--set=env.COLOUR=one")
+    restore = add(world, "notes@athens", "--pr", "--set=env.COLOUR=two", code=1)["error"]["command"]
+    git(world.mesh, *restore.split()[1:])
+    corrected = open_mesh(world.bare, propose(world, "--pr", "--set=env.COLOUR=two"))
+    assert b"MINE" in corrected.files["modules/notes/module.yaml"]
 
 
 def test_the_service_on_another_node_is_not_the_addition(world, nodes):

@@ -181,6 +181,21 @@ def test_a_service_that_moves_during_the_build_stops_the_release(team, release, 
     assert (engine.steps, team.branches()) == (["build"], {"main": moved})
 
 
+@pytest.mark.parametrize(
+    ("path", "is_ancestor"), [(MODULE, False), ("assignments/sparta/shop.yaml", False), (MODULE, True)]
+)
+def test_only_an_older_release_during_the_build_is_replaced(team, release, engine, source, path, is_ancestor):
+    built = git(source, "rev-parse", "HEAD")[:8] if is_ancestor else "12345678"
+    pin = f"git-{built}-eeeeeeee@sha256:{'e' * 64}"
+    text = (
+        MESH[MODULE].replace(OLD.partition(":")[2], pin) if path == MODULE else f"images: {{shop: '{pin}'}}\n"
+    )
+    theirs = team.commit({path: text}, team.teammate)
+    engine.ends_with("build", f"git -C {team.teammate} push -q")
+    release("shop", code=0 if is_ancestor else 1)
+    assert released_services(team) == SHOPS if is_ancestor else team.branches() == {"main": theirs}
+
+
 def test_changes_during_the_build_are_kept_and_a_new_service_gets_no_image(team, release, engine):
     team.commit({"assignments/athens/shop-staging.yaml": None})
     git(team.mesh, "push", "-q")

@@ -96,6 +96,28 @@ def test_later_release_applies_new_options_and_accepts_the_first_ones(shop):
     assert not shop.release("shop", *first)["changed"]
 
 
+def test_a_proposed_first_release_takes_corrected_options(shop):
+    def propose(*words):
+        return shop.release("shop", "--yes", "--pr", *words, code=75)["pull_request"]["branch"]
+
+    first = propose("--set=env.COLOUR=one")
+    assert propose("--set=env.COLOUR=one") == first and not shop.steps
+    corrected = open_mesh(shop.world.bare, propose("--set=env.COLOUR=two")).mesh
+    assert corrected.assignments["shop@athens"].values["env.COLOUR"] == "two"
+
+
+def test_a_service_that_is_added_during_the_build_is_not_replaced(shop, monkeypatch):
+    def build(*arguments):
+        shop.world.write("assignments/athens/shop-test.yaml", "module: shop\nenvironment: test\n")
+        shop.world.commit_push()
+        return Project.build(shop, *arguments)
+
+    shop.release("shop", "--yes")
+    monkeypatch.setattr(shop, "build", build)
+    done = gitmesh(*shop.command("shop-test", "--yes"), "--format=json")
+    assert (done.exit_code, json.loads(done.stdout)["error"]["command"]) == (1, "gitmesh history shop-test")
+
+
 def test_new_options_are_confirmed_in_a_terminal_before_the_push(shop, monkeypatch):
     shop.release("shop", "--yes")
     shop.steps, before, command = [], shop.main(), shop.command("shop", "--with=postgres")
