@@ -16,8 +16,8 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, RefusedError
-from gitmesh.app.remote.access import DEMO_MARKER
 from gitmesh.app.workspace.checkout import open_settings
+from gitmesh.app.workspace.demo_clone import DEMO_MARKER
 from gitmesh.assets import asset
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.request_log import REQUEST_LOG

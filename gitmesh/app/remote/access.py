@@ -20,6 +20,7 @@ from msgspec import Struct
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.log import warn
 from gitmesh.app.names import matching_ids, select_id
+from gitmesh.app.workspace.demo_clone import demo_folder
 from gitmesh.core.model.ids import module_of, node_of
 
 if TYPE_CHECKING:
@@ -30,11 +31,7 @@ if TYPE_CHECKING:
 
 HERE = "."
 """The host name that means this machine."""
-DEMO_MARKER = ".git/gitmesh-demo"
-"""A file in the clone of `gitmesh demo`, whose nodes are folders beside that clone."""
 REAL_MESH_COMMAND = "gitmesh start DOMAIN root@ADDRESS"
-_LOCAL_ORIGIN = re.compile(r"^\s*url = (?:file://)?(/.*)/origin\.git/?$", re.MULTILINE)
-"""A remote in git's configuration that may be a demo's, from which the user has made another clone."""
 _PLAIN_HOST = re.compile(r"\w[\w.:-]*|::[0-9a-f:]+", re.ASCII)
 """Host names from node files that are safe for ssh, which passes jump hosts to a shell."""
 
@@ -160,15 +157,6 @@ def this_node(root: Path) -> str:
 def is_node_without_clone(root: Path, repo: Path | None) -> bool:
     """Return whether this machine is a node and no clone is given, so that a command concerns only it."""
     return bool(this_node(root)) and repo is None and not in_a_clone()
-
-
-def demo_folder(clone: Path) -> Path | None:
-    """Return the folder of the demo that `clone` belongs to, or None for a real mesh."""
-    candidates = [clone.resolve().parent] if (clone / DEMO_MARKER).is_file() else []
-    with suppress(OSError):  # read directly, because starting git would delay every real mesh
-        origins = _LOCAL_ORIGIN.findall((clone / ".git/config").read_text("utf-8", "replace"))
-        candidates += [Path(each) for each in origins if Path(each, "mesh", DEMO_MARKER).is_file()]
-    return candidates[0].resolve() if candidates else None
 
 
 def warn_if_demo_is_stopped(repo: Path | None) -> None:

@@ -203,6 +203,7 @@ class NodeRemoval(RemovalRun, kw_only=True):
             return
         self.waits.running(removal.affected, self.old)
         self._require_dns(removal)
+        self._announce(f"Retire {self.old}.")
 
         def uninstall_through_tunnel() -> None:
             if (machine := OldMachine(removal)).needs_tunnel:

@@ -20,6 +20,7 @@ from gitmesh.app.status.missing_inputs import find_missing_inputs, read_vault_in
 from gitmesh.app.status.saved_orphans import without_saved_orphans
 from gitmesh.app.status.unpublished import check_unpublished
 from gitmesh.app.workspace.checkout import Checkout, open_mesh, open_settings
+from gitmesh.app.workspace.demo_clone import demo_folder
 from gitmesh.app.workspace.fetch_cache import with_fetch_cache
 from gitmesh.app.workspace.local_git import (
     clone_origin_url,
@@ -436,6 +437,7 @@ def status_of(
         services=with_findings(service_facts(declared.values(), published.record), images),
         lacks_backup_settings=mesh.backup is None,
         lacks_webhooks=not mesh.notify,
+        is_demo=demo_folder(published.checkout.folder) is not None,
         previews={id_ for id_, each in published.record.assignments.items() if each.disposable},
         copies=replicated_copies(published.record),
     )

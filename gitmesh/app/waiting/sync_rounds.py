@@ -8,7 +8,6 @@ from contextlib import closing
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.app.remote.access import demo_folder
 from gitmesh.app.remote.demo import await_pulls
 from gitmesh.app.remote.waker import START_DEPLOY, START_REPORTING_PULL, Waker
 from gitmesh.app.status.mesh_status import status_reader
@@ -16,6 +15,7 @@ from gitmesh.app.waiting.after_push import EARLY_PULL, follow_hook
 from gitmesh.app.waiting.earlier_failures import is_earlier_failure
 from gitmesh.app.waiting.poller import Poller
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.demo_clone import demo_folder
 from gitmesh.assess.causes import Cause, preview_of, subject_node
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.status import MeshStatus, NodeStatus

@@ -26,9 +26,9 @@ from gitmesh.app.demo.postgres import find_postgres, server_can_enter
 from gitmesh.app.demo.services import DemoServices
 from gitmesh.app.demo.visitor import Visitor, direct_url
 from gitmesh.app.errors import CommandError
-from gitmesh.app.remote.access import demo_folder
 from gitmesh.app.remote.demo import serve_command
 from gitmesh.app.signals import handling_signals
+from gitmesh.app.workspace.demo_clone import demo_folder
 from gitmesh.cli.demo_story import DemoStory
 from gitmesh.text.safe import safe
 

@@ -19,7 +19,7 @@ from gitmesh.text.wording import in_utc, join_with_and
 
 def backup_summary(status: MeshStatus) -> Iterator[str]:
     """Yield the lines for `gitmesh status`, with the ages of the least recent backup and verification."""
-    if backups_are_off(status):
+    if backups_are_off(status) and not status.is_demo:
         yield "backups are off; to turn them on: gitmesh backup enable URL"
     report = backups_of(status)
     stopped = {id_ for node in status.nodes for id_, state in node.assignments.items() if state == STOPPED}

@@ -148,7 +148,7 @@ def render(
             details += _services_in_state(overview, state, screen)
     for line in backup_summary(status):
         details += screen.wrap(line, indent=2)
-    if status.lacks_webhooks and not status.alerters and not overview.narrowed:
+    if status.lacks_webhooks and not (status.alerters or overview.narrowed or status.is_demo):
         details += screen.wrap("alerts are off; to turn them on: gitmesh add alerts", indent=2)
     scope = " (selected services)" if overview.narrowed else ""
     headline = list(screen.wrap(overview.summary, f"{status.mesh}{scope}: "))

@@ -13,6 +13,8 @@ import click
 import pytest
 
 from gitmesh import __version__
+from gitmesh.app.remote.access import ssh_prefix_lookup
+from gitmesh.app.workspace.demo_clone import DEMO_MARKER
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import MeshSetup, gitmesh
 from tests.world import git
@@ -74,3 +76,15 @@ def test_pipe_gets_one_line_per_row(mesh: MeshSetup, monkeypatch: pytest.MonkeyP
     monkeypatch.setenv("COLUMNS", "20")
     lines = gitmesh("node", "list", "--repo", mesh.mesh).stdout.splitlines()
     assert [line.split()[0] for line in lines] == ["NODE", "athens", "delphi", "sparta"]
+
+
+def test_the_demo_suggests_no_backups_alerts_or_ssh(mesh: MeshSetup) -> None:
+    hints = ("backup enable", "add alerts", "ssh ")
+
+    def suggested() -> list[str]:
+        text = gitmesh("status", "--repo", mesh.mesh).stdout + ssh_prefix_lookup(mesh.mesh)("athens")
+        return [each for each in hints if each in text]
+
+    assert suggested() == list(hints)
+    (mesh.mesh / DEMO_MARKER).touch()
+    assert suggested() == []

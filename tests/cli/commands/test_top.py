@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.app.remote.access import DEMO_MARKER
+from gitmesh.app.workspace.demo_clone import DEMO_MARKER
 from gitmesh.core.model.live_usage import ConsumerUsage, ContainerUsage, DatabaseUsage, NodeUsage
 from gitmesh.report.refusals import json as as_json
 from gitmesh.report.screen import PIPE
