@@ -12,7 +12,7 @@ from gitmesh.host.node.home import PAUSE_GUARD
 from gitmesh.host.node.programs import podman, run
 from gitmesh.host.runtimes.units import PODMAN
 
-_LOCK = f"/{RUN}/pause"
+_LOCK = f"{RUN}/pause"
 _GRACE_SECONDS = 5
 
 
@@ -43,7 +43,7 @@ def _start_guard(names: list[str], limit: int) -> None:
         f"--property=ExecStartPre={PODMAN} pause {' '.join(names)}",
         # One command each, because podman unpauses nothing if one of the containers is gone.
         *(f"--property=ExecStopPost=-{PODMAN} unpause {each}" for each in names),
-        *("flock", f"--wait={limit}", _LOCK, "true"),
+        *("flock", f"--wait={limit}", f"/{_LOCK}", "true"),
     )
     if started.returncode:
         raise BackupError(f"the containers could not be paused; see: journalctl --unit {PAUSE_GUARD}")
