@@ -1,4 +1,4 @@
-"""Which data a restore reads, whether it fits, and when a removed application's points are taken or deleted."""
+"""Which data a restore reads, whether it fits, and when a removed service's points are taken or deleted."""
 
 import json
 from contextlib import nullcontext
