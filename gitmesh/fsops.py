@@ -325,8 +325,12 @@ class RootDir:
     def _open_parent(self, relative: str, make: bool = False) -> Iterator[tuple[int, str]]:
         """Yield (parent descriptor, base name), creating parents if `make`. Errors get the full path."""
         *parents, name = _split_safe_path(relative)
-        with _errors_with_path(self.shown(relative)), self._descend(parents, make) as directory:
-            yield directory, name
+        try:
+            with self._descend(parents, make) as directory:
+                yield directory, name
+        except OSError:
+            with _errors_with_path(self.shown(relative)):  # building the path costs as much as a read
+                raise
 
     @contextmanager
     def _descend(self, components: list[str], make: bool = False) -> Iterator[int]:

@@ -6,7 +6,6 @@ import re
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from functools import cache
 from hashlib import sha256
 
 from msgspec import Struct
@@ -280,11 +279,10 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
         f"rm -f {_INSTALLED_DIGEST} {VENV}/*.whl" if survey.release() else f"python3 -m venv --clear {VENV}"
     )
     between_pulls = f"flock /{HOME} " if survey.release() and survey.one("root") else ""
-    wheel = cache(build_wheel)
     yield ShellStep(
         host,
         f"{prepare}\ncat > {VENV}/{WHEEL}",
-        wheel,
+        build_wheel,
         "Copy this version of gitmesh to the machine and install it.",
     )
     yield ShellStep(
@@ -294,7 +292,7 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
         f"sha256sum {WHEEL} | cut -c-64 > {_INSTALLED_DIGEST}\n"
         # Link last, so that a gitmesh on PATH is always completely installed.
         f"sync -f . && ln -sf {VENV}/bin/gitmesh {PROGRAM}",
-        lambda: build_requirements(WHEEL, wheel()),
+        lambda: build_requirements(WHEEL, build_wheel()),
     )
     if survey.one("root"):
         # The controller's timer may have fired while gitmesh was being replaced. Without a retry, status

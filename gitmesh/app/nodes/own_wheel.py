@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 from base64 import urlsafe_b64encode
 from collections.abc import Iterator
+from functools import cache
 from hashlib import sha256
 from importlib.metadata import distribution
 from pathlib import Path
@@ -19,8 +20,9 @@ _DIST_INFO = f"gitmesh-{gitmesh.__version__}.dist-info"
 _TAGS = b"Wheel-Version: 1.0\nGenerator: gitmesh\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
 
 
+@cache
 def build_wheel() -> bytes:
-    """Build a reproducible wheel from the installed package or source checkout."""
+    """Build a reproducible wheel from the installed package or source checkout. It takes over a second."""
     written, record = io.BytesIO(), ""
     with ZipFile(written, "w") as wheel:
         for name, blob, mode in _wheel_files():

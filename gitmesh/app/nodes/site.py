@@ -136,9 +136,10 @@ class Site(Struct, frozen=True):
 
 
 def tls_context(*, verified: bool) -> ssl.SSLContext:
-    context = ssl.create_default_context()
-    if not verified:
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    if verified:
+        return ssl.create_default_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # loading the authorities would take 0.1 seconds
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context
 
 

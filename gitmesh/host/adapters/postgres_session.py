@@ -146,7 +146,7 @@ def _tls_context(wanted: str, authority: str) -> ssl.SSLContext | Literal[False]
         case "disable":
             return False
         case "require":
-            encrypted = ssl.create_default_context()
+            encrypted = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             encrypted.check_hostname = False
             encrypted.verify_mode = ssl.CERT_NONE
             return encrypted

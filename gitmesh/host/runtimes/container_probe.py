@@ -114,7 +114,7 @@ def _exchange(
     connection = socket.create_connection((address, check.port), timeout=limit)
     if check.https:
         # No certificate covers the container's address, and the probe only checks liveness.
-        context = ssl.create_default_context()
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
         connection = context.wrap_socket(connection)
