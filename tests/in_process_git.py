@@ -6,6 +6,7 @@ might reject or truncate, and every repository that is damaged or has hooks.
 
 from __future__ import annotations
 
+import os
 import subprocess
 import threading
 import zlib
@@ -118,12 +119,15 @@ def _map_ref(name: str, source: str, target: str = "") -> str | None:
 
 def _copy_commit(source, target, ref: str, commit: str) -> None:
     """Copy a commit and all reachable objects to `target`, and point `ref` at it."""
-    waiting = [pygit2.Oid(hex=commit)]
+    waiting, objects = [pygit2.Oid(hex=commit)], f"{target.path}/objects"
+    # For a missing object, libgit2 searches every backend twice.
+    has_packs = any(Path(objects).glob("pack/*.pack")) or Path(objects, "info/alternates").exists()
     while waiting:
         oid = waiting.pop()
-        file = Path(target.path, "objects", str(oid)[:2], str(oid)[2:])
-        if file.exists() or target.odb.exists(oid):
+        name = f"{objects}/{str(oid)[:2]}/{str(oid)[2:]}"
+        if os.path.exists(name) or (has_packs and target.odb.exists(oid)):  # noqa: PTH110 - faster
             continue
+        file = Path(name)
         found = source[oid]
         raw = found.read_raw()
         file.parent.mkdir(exist_ok=True)

@@ -33,6 +33,7 @@ from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.mailbox import BACKUP
 from gitmesh.vault.mesh_archive import BUNDLE
+from tests.host.backup.cheap_keys import cheapen_existing_keys
 from tests.host.backup.storage_servers import rest_storage
 from tests.host.servers import ADDRESS, free_port, temporary_server
 from tests.host.settled_mesh import origin_offline, reboot
@@ -343,9 +344,11 @@ def test_mesh_adopts_new_formats_and_rotates_a_login(house: ReleasedMesh) -> Non
 
 
 @pytest.mark.real
+@pytest.mark.in_process_git
 @pytest.mark.parametrize("release", BACKUP_RELEASES)
-def test_restore_point_of_a_release_is_restored(release: str, tmp_path: Path) -> None:
+def test_restore_point_of_a_release_is_restored(release: str, tmp_path: Path, monkeypatch) -> None:
     world = unpack(release, tmp_path, BACKUPS)
+    cheapen_existing_keys(monkeypatch, tmp_path / STORAGE)  # the next test opens the original keys
     with running(world) as house, rest_storage(tmp_path / STORAGE, port=STORAGE_PORT):
         shutil.rmtree(house.gitea().directory() / "kept")
         with house.gitea().session() as session:

@@ -34,6 +34,21 @@ def use_cheap_keys(monkeypatch, folder):
     monkeypatch.setattr(Repository, "run", run_or_create)
 
 
+def cheapen_existing_keys(monkeypatch, folder):
+    """Replace the key file of each repository in the storage `folder` when this process first opens it."""
+    start = Repository._start
+
+    def cheapen_and_start(repository, *arguments, **options):
+        for file in list((folder / repository.name).glob("keys/*")):
+            if json.loads(key_file := file.read_bytes())["N"] != _CHEAP_SCRYPT["N"]:
+                cheap = cheapen_key_file(key_file, repository.password.reveal())
+                file.with_name(hashlib.sha256(cheap).hexdigest()).write_bytes(cheap)
+                file.unlink()
+        return start(repository, *arguments, **options)
+
+    monkeypatch.setattr(Repository, "_start", cheapen_and_start)
+
+
 def cheapen_key_file(key_file, password):
     """Return a key file with the same master key as one that restic wrote."""
     key = json.loads(key_file)
