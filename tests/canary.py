@@ -155,6 +155,7 @@ def search(folder: Path) -> list[Leak]:
     """
     found: list[Leak] = []
     clean_objects: set[int] = set()
+    clean_packs: set[int] = set()
     for where, names, files in os.walk(folder):
         names.sort()
         if _LOOSE_FOLDER.search(where):
@@ -163,7 +164,7 @@ def search(folder: Path) -> list[Leak]:
         for name in sorted(files):
             found += _in_file(folder, f"{where}/{name}")
         if "objects" in names and "HEAD" in files:
-            found += _in_packs(folder, Path(where))
+            found += _in_packs(folder, Path(where), clean_packs)
     return found
 
 
@@ -207,12 +208,20 @@ def _in_loose_objects(folder: Path, where: str, names: list[str], clean: set[int
             clean.add(hash(stored))
 
 
-def _in_packs(folder: Path, repo: Path) -> list[Leak]:
-    if not any(repo.glob("objects/pack/*.pack")):
+def _in_packs(folder: Path, repo: Path, clean: set[int]) -> list[Leak]:
+    """Search a repository's packs, unless the hash of these packs and their indexes is in `clean`."""
+    files = sorted(each for each in repo.glob("objects/pack/*") if each.is_file())
+    if not any(each.suffix == ".pack" for each in files):
+        return []
+    key = hash(tuple((each.name, hash(each.read_bytes())) for each in files if os.access(each, os.R_OK)))
+    if key in clean:
         return []
     command = ["git", f"--git-dir={repo}", "cat-file", "--batch-all-objects", "--batch", "--unordered"]
-    content = subprocess.run(command, capture_output=True, check=False).stdout
-    return _object_leaks(folder, repo, _stored_encodings(content))
+    done = subprocess.run(command, capture_output=True, check=False)
+    seen = _stored_encodings(done.stdout)
+    if not seen and not done.returncode:
+        clean.add(key)
+    return _object_leaks(folder, repo, seen)
 
 
 def _object_leaks(folder: Path, repo: Path, seen: list[str]) -> list[Leak]:
@@ -230,6 +239,7 @@ SUBPROCESS_EXEMPTIONS = {
     "tests/repo/git/test_transport.py::test_credentials_are_not_told": "a remote's URL with a password in it",
 }
 """The reasons why tests may pass the canary to subprocesses, by test id prefix."""
+PROCESS_EVENTS = frozenset({"subprocess.Popen", "os.exec", "os.posix_spawn"})
 _PYTEST_VARIABLES = ("PYTEST_CURRENT_TEST",)
 """Ignored variables, because test ids include parameter values."""
 
@@ -257,7 +267,7 @@ class LeakDetector:
 
     def heard(self, event: str, arguments: tuple[Any, ...]) -> None:
         """Search the arguments and environment of every new process, as an audit hook (S58)."""
-        if event not in ("subprocess.Popen", "os.exec", "os.posix_spawn"):
+        if event not in PROCESS_EVENTS:
             return
         if any(self.test.startswith(name) for name in SUBPROCESS_EXEMPTIONS):
             return

@@ -76,7 +76,13 @@ def pytest_configure() -> None:
     if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
         # Subprocesses inherit SIG_IGN, but not a handler.
         signal.signal(signal.SIGHUP, lambda *_: None)
-    sys.addaudithook(WATCH.heard)
+    sys.addaudithook(_audit)
+
+
+def _audit(event: str, arguments: tuple[Any, ...]) -> None:
+    """Python calls this for every `open` and `id`. As a bound method, it would cost four times as much."""
+    if event in canary.PROCESS_EVENTS:
+        WATCH.heard(event, arguments)
 
 
 def pytest_collection_finish() -> None:
