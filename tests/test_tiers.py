@@ -47,6 +47,20 @@ def test_the_closest_marker_selects_the_tier(tmp_path, tier, name):
     assert selected.endswith(f"::test_{name}")
 
 
+@pytest.mark.parametrize(("pattern", "selected"), [("sm*", ["small"]), ("renamed", [])])
+def test_excepted_cases_keep_their_tier_and_must_exist(tmp_path, pattern, selected):
+    (tmp_path / "test_a.py").write_text(
+        "import pytest\n"
+        f"@pytest.mark.system(except_for=['{pattern}'])\n"
+        "@pytest.mark.parametrize('size', ['small', 'large'])\n"
+        "def test_variant(size): ..."
+    )
+    command = [sys.executable, "-m", "pytest", "-p", "tests.tiers", "--co", "-q", "--tier=unit", tmp_path]
+    result = subprocess.run(command, cwd=PROJECT, capture_output=True, text=True, check=False)
+    assert re.findall(r"::test_variant\[(\w+)", result.stdout) == selected
+    assert result.returncode == (pytest.ExitCode.OK if selected else pytest.ExitCode.INTERRUPTED)
+
+
 def test_only_the_files_of_the_selected_tier_are_imported(tmp_path):
     (tmp_path / "test_marked.py").write_text(MARKED)
     (tmp_path / "test_slow.py").write_text("pytestmark = [pytest.mark.real]\nraise ImportError")

@@ -2,6 +2,7 @@
 
 import functools
 import re
+from fnmatch import fnmatchcase
 
 import pytest
 
@@ -11,7 +12,21 @@ TIERS = ("unit", "smoke", "integration", "system", "soak")
 def tier_of(item):
     """Return the tier named by the test's closest tier marker. `real` alone implies integration."""
     default = "integration" if item.get_closest_marker("real") else "unit"
-    return next((mark.name for mark in item.iter_markers() if mark.name in TIERS), default)
+    marks = (mark for mark in _tier_marks(item) if not any(_has_id(item, each) for each in _exceptions(mark)))
+    return next((mark.name for mark in marks), default)
+
+
+def _tier_marks(item):
+    return [mark for mark in item.iter_markers() if mark.name in TIERS]
+
+
+def _exceptions(mark):
+    """Return the patterns of the parameter ids that a tier marker does not apply to."""
+    return mark.kwargs.get("except_for", ())
+
+
+def _has_id(item, pattern):
+    return hasattr(item, "callspec") and fnmatchcase(item.callspec.id, pattern)
 
 
 @functools.cache
@@ -37,6 +52,18 @@ def pytest_ignore_collect(collection_path, config):
     if tiers and collection_path.match("test_*.py") and possible_tiers(collection_path).isdisjoint(tiers):
         return True
     return None  # leaves the decision to other plugins
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pycollect_makeitem(name):
+    """Reject an exception that matches no case, because a renamed case would silently leave its tier."""
+    collected = yield
+    cases = collected if isinstance(collected, list) else []
+    patterns = {pattern for each in cases for mark in _tier_marks(each) for pattern in _exceptions(mark)}
+    for pattern in sorted(patterns):
+        if not any(_has_id(each, pattern) for each in cases):
+            pytest.fail(f"{name} has no case `{pattern}`; correct its `except_for`", pytrace=False)
+    return collected
 
 
 def _is_hidden(item):
