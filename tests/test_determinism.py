@@ -83,6 +83,7 @@ def expected(mesh: Path) -> dict[str, bytes]:
 
 @pytest.mark.parametrize("name", ENVIRONMENTS)
 @pytest.mark.rule("B22", "I1")
+@pytest.mark.system(except_for=["*-another hash seed and time zone", "refused-Turkish"])
 def test_output_is_independent_of_the_environment(
     mesh: Path, expected: dict[str, bytes], locales: Path, name: str
 ) -> None:

@@ -43,6 +43,7 @@ def test_lock_matches_the_dependencies_and_the_tested_versions(tmp_path):
 @pytest.mark.parametrize(
     "platform", ["x86_64-manylinux_2_28", "aarch64-manylinux_2_28", "aarch64-apple-darwin"]
 )
+@pytest.mark.system(except_for=["x86_64-*-3.11", "*-darwin-3.15"])
 def test_no_compiler_is_needed(tmp_path, platform, python):
     target = ("--python", sys.executable, "--python-version", python, "--python-platform", platform)
     install = ("pip", "install", "--dry-run", "--target", tmp_path, "--only-binary=:all:", *target)
@@ -71,6 +72,7 @@ def prefix():
 
 
 @pytest.mark.real
+@pytest.mark.system
 def test_wheel_knows_its_commit_and_passes_it_to_nodes(prefix, tmp_path):
     commit = run("git", "rev-parse", "--short=12", "HEAD", cwd=PROJECT).strip()
     assert run(prefix / "bin/gitmesh", "--version") == f"gitmesh {__version__}\n"

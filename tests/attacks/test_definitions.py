@@ -89,6 +89,7 @@ def test_row_37_identical_directories_conflict() -> None:
         (2_800, "host: port, listens: 80", Code.PORTS_EXHAUSTED),
     ],
 )
+@pytest.mark.system(except_for=["100000-*", "3900-*", "*-ports-exhausted"])
 def test_row_62_module_with_too_many_requirements_is_refused(
     number: int, requirement: str, code: Code
 ) -> None:

@@ -123,6 +123,7 @@ def test_c70_wrong_clock_is_reported_and_affects_only_expiry(
 
 
 @pytest.mark.rule("E7")
+@pytest.mark.system
 def test_c76_a_long_history_costs_a_node_nothing(mesh: World) -> None:
     athens = mesh.root("athens")
     commit = "commit refs/heads/long\ncommitter x <x@example.org> 1 +0000\ndata 1\nx\n"

@@ -75,6 +75,7 @@ def test_removed_files_are_removed_and_local_files_stay(merged):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.system(except_for=[RELEASES[0], RELEASES[-1]])
 def test_unedited_definitions_of_each_release_become_current(release):
     assert release in releases(), "archive the release as docs/development/add-module.md describes"
     files = dict(release_files(release))
@@ -84,7 +85,7 @@ def test_unedited_definitions_of_each_release_become_current(release):
         assert not merge_definition(files, main).changes
 
 
-@pytest.mark.integration
+@pytest.mark.system
 def test_live_marks_arrive_once_the_mesh_names_a_release_that_reads_them():
     files = stamped(release_files("0.3.0"), "0.3.0")
     for release in ("0.3.0", "0.4.0"):

@@ -153,6 +153,7 @@ def test_a_push_larger_than_the_limit_is_refused_by_git(world: World) -> None:
 
 
 @pytest.mark.rule("F5")
+@pytest.mark.system
 def test_the_push_returns_while_the_deploy_runs(world: World, tmp_path: Path) -> None:
     slow, go = tmp_path / "slow", tmp_path / "go"
     slow.write_text(
@@ -192,6 +193,7 @@ def test_deploy_closes_inherited_descriptors(world: World, tmp_path: Path) -> No
 
 
 @pytest.mark.rule("F5")
+@pytest.mark.system
 def test_c71_last_of_consecutive_pushes_is_deployed(world: World) -> None:
     for number in range(4):
         commit(world, f"git{number}.example.org")

@@ -48,6 +48,7 @@ def count_calls(folder: Path, services: int, *, proxied: bool) -> int:
 
 
 @pytest.mark.parametrize("proxied", [False, True])
+@pytest.mark.system
 def test_ten_times_the_services_take_at_most_twelve_times_the_calls(tmp_path, proxied):
     # The first run fills caches. The second measures the fixed cost, which would hide quadratic growth.
     _, fixed, small, large = (

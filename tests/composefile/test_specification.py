@@ -204,6 +204,9 @@ RESOLVED = set()
 
 
 @pytest.mark.parametrize("key", RULES)
+@pytest.mark.system(
+    except_for=["environment", "env_file", "secrets", "volumes", "ports", "privileged", "cap_add"]
+)
 def test_every_form_is_imported_or_reported(tmp_path, key):
     cases, baselines, faults = list(forms(RULES[key], key)), {}, []
     assert cases

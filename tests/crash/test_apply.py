@@ -65,6 +65,7 @@ def test_row_41_apply_recovers_from_a_fault_at_any_operation(
 
 @pytest.mark.rule("E2", "S41")
 @pytest.mark.parametrize("shard", range(SHARDS))
+@pytest.mark.system(except_for=["[0-3]"])
 def test_row_41_apply_recovers_from_repeated_faults(
     recorded: dict[str, RecordedStep],
     shard: int,

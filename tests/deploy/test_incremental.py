@@ -26,6 +26,7 @@ SEEDS = range(int(os.environ.get("GITMESH_EDITS", "4")))
 
 @pytest.mark.integration
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.system(except_for=["0"])
 def test_random_edits_give_the_same_bytes(tmp_path: Path, seed: int) -> None:
     random, published, reused = Random(seed), {}, 0
     for action, files, resolution in edit_sequence(seed, length=50):

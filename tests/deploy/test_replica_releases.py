@@ -74,6 +74,7 @@ def return_of_sparta(shop):
 
 
 @with_and_without_sparta
+@pytest.mark.system(except_for=["silent"])
 def test_good_release_migrates_once_and_then_reaches_the_replicas(shop, silent):
     shop.silent = silent
     shop.push(2)
@@ -91,6 +92,7 @@ def test_good_release_migrates_once_and_then_reaches_the_replicas(shop, silent):
 @pytest.mark.parametrize(
     ("fault", "reason"), [("fails-2", Reason.RELEASE_FAILED), ("crashes-2", Reason.ROLLED_BACK)]
 )
+@pytest.mark.system(except_for=["fails-*-all", "crashes-*-silent"])
 def test_bad_release_stops_at_the_lead_until_it_is_fixed(shop, silent, fault, reason):
     shop.silent = silent
     (shop.database / fault).touch()
@@ -110,6 +112,7 @@ def test_bad_release_stops_at_the_lead_until_it_is_fixed(shop, silent, fault, re
 
 
 @with_and_without_sparta
+@pytest.mark.system(except_for=["silent"])
 def test_rollback_starts_with_the_lead_and_runs_no_migration(shop, silent):
     shop.push(2)
     shop.step()
@@ -125,6 +128,7 @@ def test_rollback_starts_with_the_lead_and_runs_no_migration(shop, silent):
     assert shop.serving() == versions("1")
 
 
+@pytest.mark.system
 def test_rollback_of_a_failed_release_restarts_nothing(shop):
     (shop.database / "fails-2").touch()
     shop.push(2)
@@ -167,6 +171,7 @@ def test_silent_lead_holds_the_release(shop):
     assert (blockers(shop), shop.serving()) == ({LEAD: Reason.NODE_SILENT}, versions("1"))
 
 
+@pytest.mark.system
 def test_failing_scheduled_job_and_canary_settings_delay_nothing(shop):
     (shop.database / "untidy").touch()
     shop.world.edit("nodes/sparta.yaml", ["labels"], ["canary"])
@@ -265,6 +270,7 @@ def test_sync_fails_if_the_lead_does(shop):
 
 @with_and_without_sparta
 @pytest.mark.usefixtures("woken")
+@pytest.mark.system(except_for=["silent"])
 def test_commands_deploy_the_second_stage_and_wait_for_it(shop, silent):
     shop.silent, result = silent, "incomplete" if silent else "healthy"
     untouched = dict.fromkeys(silent, "1")
@@ -278,6 +284,7 @@ def test_commands_deploy_the_second_stage_and_wait_for_it(shop, silent):
 
 @with_and_without_sparta
 @pytest.mark.usefixtures("woken")
+@pytest.mark.system(except_for=["silent"])
 def test_add_waits_for_the_reachable_replicas(shop, silent):
     shop.silent = silent
     shop.push(2)

@@ -189,6 +189,7 @@ def test_only_a_passing_pull_request_merges(
     assert [each.number for each in origin.pull_requests()] == [1]
 
 
+@pytest.mark.system
 def test_forgejo_requests_match_its_description(gitea: GiteaServer, tmp_path: Path) -> None:
     """Gitea answers the requests, because Forgejo is not packaged."""
     origin = open_forge("forgejo", f"{gitea.url}/acme/forgejo", gitea.token)

@@ -69,6 +69,7 @@ def test_planning_only_reads_and_applying_converges(mock: MockForge, kind: str, 
 
 @both
 @pytest.mark.integration
+@pytest.mark.system(except_for=["gitlab"])
 def test_a_run_that_fails_at_any_request_can_be_resumed(mock: MockForge, origin: Forge) -> None:
     for index in range(len(mock.requests)):
         forge = origin.sibling(f"mesh{index}")

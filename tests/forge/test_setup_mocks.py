@@ -107,6 +107,7 @@ def declare_forge(site: World, mock: MockForge) -> None:
     [("github", "/repos/acme/{}/keys"), ("gitlab", "/projects/acme%2F{}/deploy_keys")],
     ids=["github", "gitlab"],
 )
+@pytest.mark.system
 def test_running_mesh_moves(site: World, mock: MockForge, keys: str) -> None:
     start(site, "delphi")
     set_up(site, 75, f"{mock.url}/acme/mesh")

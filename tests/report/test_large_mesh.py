@@ -22,6 +22,7 @@ ASSIGNMENTS = {f"n{number}": f"app{number % 80}@n{number}" for number in range(1
 
 @pytest.mark.integration
 @pytest.mark.parametrize("reason", [None, Reason.NODE_UNREPORTED, Reason.NODE_SILENT, Reason.AWAITS_PROVIDER])
+@pytest.mark.system(except_for=["None"])
 def test_status_summarises_a_thousand_nodes(reason):
     nodes = []
     for name, id_ in ASSIGNMENTS.items():

@@ -171,7 +171,7 @@ def test_text_from_the_repository_stays_inside_code():
     assert above.count(text) == above.count(f"``` {text} ```") == 2
 
 
-@pytest.mark.integration
+@pytest.mark.system
 def test_comment_about_a_thousand_nodes_fits_and_states_each_risk_once():
     files = dict(mesh_files(1000, assignments=1, modules=80))
     edited = {}

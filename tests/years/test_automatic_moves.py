@@ -8,6 +8,7 @@ from tests.years.year import Year
 
 
 @pytest.mark.real
+@pytest.mark.system
 def test_directories_databases_and_servers_move_without_the_operator(lived: Year) -> None:
     """Each action also checks the rows, files and keys of both applications."""
     notes = lived.software[0]

@@ -211,6 +211,7 @@ def run_upgrade(house: ReleasedMesh) -> dict[str, object]:
 @pytest.mark.real
 @pytest.mark.in_process_git
 @pytest.mark.parametrize("release", STAGING_RELEASES)
+@pytest.mark.system(except_for=[STAGING_RELEASES[-1]])
 def test_upgrade_restarts_nothing_and_the_shop_is_then_operated(house: ReleasedMesh, tmp_path: Path) -> None:
     world, containers = house.world, house.containers()
     result = run_upgrade(house)
@@ -304,6 +305,7 @@ def test_gitea_moves_and_comes_back(house: ReleasedMesh, named: bool) -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("G8")
+@pytest.mark.system(except_for=[RELEASES[0], RELEASES[-1]])
 def test_gitea_moves_to_directories_copied_in_advance(house: ReleasedMesh) -> None:
     secrets, there = house.gitea().secrets(), house.world.root("delphi") / "var/lib/mesh/gitea"
     shutil.copytree(house.gitea().directory().parent, there, dirs_exist_ok=True)
@@ -315,6 +317,7 @@ def test_gitea_moves_to_directories_copied_in_advance(house: ReleasedMesh) -> No
 
 
 @pytest.mark.real
+@pytest.mark.system(except_for=[RELEASES[0], RELEASES[-1]])
 def test_mesh_adopts_new_formats_and_rotates_a_login(house: ReleasedMesh) -> None:
     world, secrets, contents = house.world, house.gitea().secrets(), lasting_contents(house.world)
     house.world.edit("mesh.yaml", ["gitmesh"], __version__)
@@ -346,6 +349,7 @@ def test_mesh_adopts_new_formats_and_rotates_a_login(house: ReleasedMesh) -> Non
 @pytest.mark.real
 @pytest.mark.in_process_git
 @pytest.mark.parametrize("release", BACKUP_RELEASES)
+@pytest.mark.system(except_for=[BACKUP_RELEASES[0], BACKUP_RELEASES[-1]])
 def test_restore_point_of_a_release_is_restored(release: str, tmp_path: Path, monkeypatch) -> None:
     world = unpack(release, tmp_path, BACKUPS)
     cheapen_existing_keys(monkeypatch, tmp_path / STORAGE)  # the next test opens the original keys
@@ -373,6 +377,7 @@ def test_restore_point_of_a_release_is_restored(release: str, tmp_path: Path, mo
 
 @pytest.mark.real
 @pytest.mark.parametrize("release", BACKUP_RELEASES)
+@pytest.mark.system(except_for=[BACKUP_RELEASES[0], BACKUP_RELEASES[-1]])
 def test_recovery_key_opens_the_mesh_backup_of_a_release(release: str, tmp_path: Path) -> None:
     world, clone = unpack(release, tmp_path, BACKUPS), tmp_path / "recovered.git"
     git(world.mesh, "fetch", "-q")

@@ -21,7 +21,7 @@ from gitmesh.trust.keys import SigningKey, read_key
 from tests.cli.mesh_setup import gitmesh
 from tests.webhook import Webhook, serving_webhook
 from tests.world import NODES, World, git
-from tests.years.released_programs import REVISIONS, ReleasedProgram
+from tests.years.released_programs import PREVIOUS, REVISIONS, ReleasedProgram
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
@@ -58,6 +58,7 @@ def deploy(world: World) -> None:
 
 
 @pytest.mark.parametrize("release", REVISIONS)
+@pytest.mark.system(except_for=[FIRST_RELEASE, PREVIOUS])
 def test_released_status_reads_the_current_formats_or_alerts(release, webhook, tmp_path_factory):
     program = ReleasedProgram.extract(release, tmp_path_factory.mktemp("program"))
     world = deployed_mesh(tmp_path_factory.mktemp("world"), release, webhook)
@@ -125,6 +126,7 @@ def test_status_alerts_if_the_deployed_mesh_file_has_a_later_key(webhook, tmp_pa
 
 
 @pytest.mark.parametrize("release", [each for each in REVISIONS if can_read(each, V0_3)])
+@pytest.mark.system(except_for=[V0_3, PREVIOUS])
 def test_releases_that_get_the_current_modules_accept_them(tmp_path_factory, release):
     program = ReleasedProgram.extract(release, tmp_path_factory.mktemp("program"))
     world = World.begin(tmp_path_factory.mktemp("world"), int(time.time()))

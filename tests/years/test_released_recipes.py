@@ -35,6 +35,17 @@ def test_recording_is_of_the_documented_recipes(scripts):
 @pytest.mark.parametrize(
     "recipe", [name for name, each in RECORDING.items() if each != needing_servers(each)]
 )
+@pytest.mark.system(
+    except_for=[
+        "*: Add an application",
+        "*: Change a setting",
+        "how-to/deploy-change.md*",
+        "how-to/rollback.md*",
+        "how-to/secrets.md*",
+        "*: Restore a service",
+        "*: Remove a lost node",
+    ]
+)
 def test_recipe_keeps_its_exit_codes_and_keys(replay, scripts, recipe):
     replayed = replay.run(scripts[recipe], needing_servers(RECORDING[recipe]))
     assert find_breaks(RECORDING[recipe], replayed) == [], replay.transcript()

@@ -9,7 +9,7 @@ from tests.real import PROJECT
 from tests.years.record_recipes import find_breaks, read_recording, recipes_of
 from tests.years.replay import replaying
 
-pytestmark = [pytest.mark.integration, pytest.mark.real]
+pytestmark = [pytest.mark.system, pytest.mark.real]
 
 
 @pytest.fixture(scope="module")

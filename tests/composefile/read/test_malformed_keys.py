@@ -58,6 +58,7 @@ def malformed_variants(value):
         ),
     ],
 )
+@pytest.mark.system(except_for=["alone"])
 def test_malformed_keys_cause_no_traceback(tmp_path, pairs):
     for compose, base in pairs:
         with suppress(ComposeSyntaxError):

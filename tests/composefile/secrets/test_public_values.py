@@ -64,7 +64,7 @@ services:
     assert list(done.files.values()) == [(tmp_path / "keys.yml").read_bytes()]
 
 
-@pytest.mark.integration
+@pytest.mark.system
 @pytest.mark.parametrize("unit", ["a", "10.0.0.1:80,"])
 def test_search_cost_grows_linearly(unit):
     def cost(length):

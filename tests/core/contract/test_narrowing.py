@@ -127,6 +127,7 @@ OF_TYPE: dict[str, tuple[st.SearchStrategy[dict[str, Any]], list[Any]]] = {
 @pytest.mark.parametrize("kind", OF_TYPE)
 @settings(max_examples=300, deadline=None)
 @given(data=st.data())
+@pytest.mark.system(except_for=["text"])
 def test_narrowed_schema_accepts_intersection(kind: str, data: st.DataObject) -> None:
     schemas, values = OF_TYPE[kind]
     base, narrowing = data.draw(schemas), data.draw(schemas)

@@ -24,6 +24,7 @@ def specs_of(resolution):
 @pytest.mark.integration
 @pytest.mark.rule("G2")
 @pytest.mark.parametrize("seed", range(100, 100 + int(os.environ.get("GITMESH_EDITS", "3"))))
+@pytest.mark.system(except_for=["100"])
 def test_plan_names_each_service_whose_declaration_differs(seed):
     for (_, old_files, old), (action, files, edited) in pairwise(edit_sequence(seed)):
         new = resolve(edited.mesh, old.record)

@@ -31,7 +31,7 @@ def count_calls(nodes: int, changed: str) -> int:
     return sum(each.callcount for each in profile.getstats())
 
 
-@pytest.mark.integration
+@pytest.mark.system
 @pytest.mark.parametrize("changed", ["assignments/n2/", "assignments/"], ids=["one node", "every node"])
 def test_ten_times_the_nodes_take_at_most_twelve_times_the_calls(changed: str) -> None:
     assert count_calls(80, changed) <= 12 * count_calls(8, changed)

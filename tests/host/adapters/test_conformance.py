@@ -328,6 +328,7 @@ def test_unresponsive_server_times_out(bench: Bench) -> None:
         slowed.adapter.confirm(slowed.backend, app, bench.given(app))
 
 
+@pytest.mark.system(except_for=["fake", "postgres", "mariadb", "redis", "exec"])
 def test_rebuilt_server_is_provisioned_again(bench: Bench) -> None:
     first, second = bench.consumer(), bench.consumer()
     for each in (first, second):

@@ -56,6 +56,7 @@ def writes(copies: list[Copy]) -> Counter[bytes]:
     return Counter(body for each in copies for method, _, body in each.requests if method == "POST")
 
 
+@pytest.mark.system(except_for=["debian"])
 def test_failing_copy_leaves_the_rotation_and_returns(edge: Edge, copies: list[Copy]) -> None:
     lead, replica = copies
     edge.publish(replicated(edge, copies))
@@ -110,6 +111,7 @@ def test_site_stays_up_if_no_copy_passes_its_check(edge: Edge, copies: list[Copy
     assert writes(copies) == {b"x" * 500_000: 1}
 
 
+@pytest.mark.system
 def test_failing_copy_is_avoided_if_the_health_path_redirects(edge: Edge, copies: list[Copy]) -> None:
     for each in copies:
         each.health = 302

@@ -74,6 +74,7 @@ def visit(bench, name, method):
         return type(error).__name__
 
 
+@pytest.mark.system
 def test_new_connections_survive_route_changes(bench):
     bench.backend = replace(bench.backend, options={REQUEST_LOG: True})
     name, preview, done = routed(bench).asks["name"], bench.consumer(), Event()

@@ -83,6 +83,7 @@ def site(edge: Edge) -> Iterator[Site]:
         yield found
 
 
+@pytest.mark.system(except_for=["debian"])
 def test_busy_connections_are_reused_briefly_and_then_closed(edge: Edge, ports: dict[str, int]) -> None:
     del ports["h2c"]
     at = {scheme: f"{ADDRESS}:{port}" for scheme, port in ports.items()}

@@ -402,6 +402,7 @@ def test_row_30_repository_config_cannot_bypass_the_hook(granted: SshMesh) -> No
 
 @pytest.mark.real
 @pytest.mark.rule("S60")
+@pytest.mark.system
 def test_row_60_push_size_is_limited(granted: SshMesh) -> None:
     world = granted.world
     before = world.refs()

@@ -55,6 +55,7 @@ def session_of(hosted, app, login) -> PostgresSession:
 
 
 @pytest.mark.parametrize("is_plain", [False, True])
+@pytest.mark.system(except_for=["conda-*", "debian-True"])
 def test_consumer_is_created_rotated_removed_and_purged(hosted, is_plain):
     backend = backend_of(hosted, plain_passwords=is_plain)
     app = new_consumer(asks={"extensions": ["citext"], "locale": "C"}, connections=5)

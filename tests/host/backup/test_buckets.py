@@ -110,6 +110,7 @@ def site(request, tmp_path, monkeypatch):
 
 
 @pytest.mark.usefixtures("each_restic")
+@pytest.mark.system(except_for=["debian"])
 def test_only_changes_are_downloaded_and_everything_is_restored(site):
     client, blob = site.client, gzip.compress(os.urandom(6 << 20), 1)
     (tags := Tags.new_object_tags())["kind"] = "photo"
@@ -195,6 +196,7 @@ def test_wasteful_segments_are_replaced(site, monkeypatch):
 
 
 @pytest.mark.usefixtures("each_restic")
+@pytest.mark.system(except_for=["debian"])
 def test_lost_data_is_downloaded_again(site):
     site.back_up()
     max(site.folder.glob("app/data/*/*"), key=os.path.getsize).unlink()

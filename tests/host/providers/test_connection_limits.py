@@ -154,6 +154,7 @@ def test_limit_is_set_changed_rotated_and_removed(server: SharedServer) -> None:
 
 
 @pytest.mark.parametrize("declared", [0, 5])
+@pytest.mark.system(except_for=["*-5"])
 def test_manual_limit_survives_rotations(server: SharedServer, declared: int) -> None:
     server.pull(declared)
     how = "CONNECTION LIMIT" if server.is_postgres else "WITH MAX_USER_CONNECTIONS"
@@ -238,6 +239,7 @@ def test_console_has_only_the_rights_of_the_service(
 
 @pytest.mark.parametrize("server", ["postgres"], indirect=True)
 @pytest.mark.parametrize("setting", ["work_mem = '5MB'", "default_transaction_read_only = on"])
+@pytest.mark.system(except_for=["work_mem*"])
 def test_console_keeps_no_privilege_that_let_it_in(
     server: SharedServer, tmp_path: Path, setting: str
 ) -> None:

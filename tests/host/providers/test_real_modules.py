@@ -125,6 +125,7 @@ def broker(servers: Servers) -> dict[str, Declaration]:
 
 
 @pytest.mark.rule("D2")
+@pytest.mark.system
 def test_bundled_rabbitmq_provisions_and_rotates(broker: dict[str, Declaration]) -> None:
     provider, to = "rabbitmq@sparta", "wiki@athens.database"
     admin, before = SecretValue("a", 1, Secret(ADMIN)), PreviousProvision()

@@ -231,6 +231,7 @@ def test_row_41_every_step_that_writes_is_among_the_failpoints(
 
 @pytest.mark.rule("E2", "S39", "S40", "S41")
 @pytest.mark.parametrize("how", FaultKind)
+@pytest.mark.system(except_for=["*-kill", "athens changed-*"])
 def test_row_41_pull_recovers_from_a_fault_at_any_operation(
     start: Scenario, how: FaultKind, tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:

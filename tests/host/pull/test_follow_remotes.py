@@ -49,6 +49,7 @@ def test_node_stays_until_origin_is_current_and_the_mailbox_is_writable(world: W
 
 
 @pytest.mark.parametrize("order", [NODES, NODES[::-1]], ids=["vault-first", "vault-last"])
+@pytest.mark.system(except_for=["vault-last"])
 def test_services_are_untouched_and_an_empty_mailbox_is_refilled(
     world: World, order: tuple[str, ...]
 ) -> None:

@@ -33,6 +33,7 @@ def updates(world):
     return {each["module"]: each["update"] for each in services if "update" in each}
 
 
+@pytest.mark.system
 def test_findings_are_shown_until_the_image_changes(tmp_path):
     world = World.begin(tmp_path, int(time.time()))
 
@@ -73,6 +74,7 @@ def test_findings_are_shown_until_the_image_changes(tmp_path):
 
 
 @pytest.mark.parametrize("release", [V0_4, __version__])
+@pytest.mark.system(except_for=[__version__])
 def test_verdicts_reach_status_in_the_formats_that_have_them(tmp_path, release):
     world = World.begin(tmp_path, int(time.time()))
     with serving(tmp_path) as registry:

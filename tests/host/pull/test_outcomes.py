@@ -102,6 +102,7 @@ def test_the_list_is_bounded_and_survives_damage(world, monkeypatch):
     assert results(world) == [HEALTHY]
 
 
+@pytest.mark.system
 def test_older_formats_use_the_current_report(world):
     world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
     good, bad = release(world, "good"), release(world, "bad")

@@ -252,6 +252,7 @@ def two_servers(kind: str, who: Consumer, given: Credential) -> Iterator[ServerP
 @pytest.mark.real
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("kind", SERVERS)
+@pytest.mark.system(except_for=["postgres"])
 def test_copy_command_transfers_the_database(kind: str) -> None:
     adapter, *_, ask = SERVERS[kind]
     who = consumer()
@@ -362,6 +363,7 @@ def test_partial_mariadb_copy_fails_the_login_check() -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("G8")
+@pytest.mark.system
 def test_postgres_copy_keeps_locale_and_settings() -> None:
     who = consumer()
     given, name = credential(who), who.as_
@@ -424,6 +426,7 @@ _COMMENT_AND_OWNERS = (
 
 @pytest.mark.real
 @pytest.mark.parametrize("kind", SERVERS)
+@pytest.mark.system(except_for=["postgres"])
 def test_imported_database_is_owned_by_the_consumer(kind: str) -> None:
     """The source has a different name and owner, and that owner is dropped afterwards."""
     adapter, make, backend_of, inside, ask = SERVERS[kind]

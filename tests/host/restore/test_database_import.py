@@ -57,6 +57,7 @@ def test_import_keeps_four_byte_utf8_and_routine_comments() -> None:
         assert body in str(as_administrator(two.new, f"SHOW CREATE FUNCTION {who.as_}.one")[0][2])
 
 
+@pytest.mark.system
 def test_import_keeps_the_search_path_of_the_old_user() -> None:
     who = consumer()
     given = credential(who)
@@ -87,6 +88,7 @@ def test_a_container_that_is_gone_counts_as_stopped(runs, is_stopped):
 
 
 @pytest.mark.parametrize("kind", SERVERS)
+@pytest.mark.system(except_for=["postgres"])
 def test_dump_for_return_to_compose_names_no_login(kind):
     page = (PROJECT / "docs/reference/adoption.md").read_text().partition("## Return to Docker")[2]
     (command,) = (each for each in code_blocks(page) if f"hellas.{kind}" in each)

@@ -280,6 +280,7 @@ EDITS = st.lists(
 
 @given(edits=EDITS)
 @settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@pytest.mark.system
 def test_random_edits_load_identically_with_cache(edits: list[tuple[str, int, int]], tmp_path: Path) -> None:
     files = template()
     path = tmp_path / "mesh.read"

@@ -51,6 +51,7 @@ EDITS = [
 @pytest.mark.integration
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize("folder", ["assignments", "nodes", "spreads", "modules", "contracts"])
+@pytest.mark.system(except_for=["assignments-*", "nodes-*", "spreads-*", "*-as it is"])
 def test_put_then_drop_restores_original_bytes(form: str, folder: str) -> None:
     files = sorted((EXAMPLE_MESH / folder).rglob("*.yaml"))
     assert files

@@ -86,6 +86,7 @@ def test_renewal_shares_the_page_of_its_commit(snapshot: MeshSnapshot) -> None:
     assert current.plan.changed == {"gitea@athens"} < first.plan.changed
 
 
+@pytest.mark.system
 def test_deploy_page_shows_the_stages_of_a_stopped_rollout(world: World) -> None:
     world.edit("nodes/athens.yaml", ["labels"], ["canary"])
     world.edit("nodes/sparta.yaml", ["public"], "sparta.example.org")

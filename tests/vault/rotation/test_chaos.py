@@ -189,6 +189,7 @@ def settled(tmp_path_factory: pytest.TempPathFactory) -> RotationMesh:
 
 @pytest.mark.rule("S70", "S44", "E2", "G9")
 @pytest.mark.parametrize("seed", [*SEEDS, *range(1000, 1000 + EXTRA_SEEDS)])
+@pytest.mark.system(except_for=["1"])
 def test_row_70_mesh_survives_combined_faults(settled: RotationMesh, tmp_path: Path, seed: int) -> None:
     rotated = settled.copied(copy_of(settled.world, tmp_path / "world"))
     with use_fake_servers(rotated.servers):

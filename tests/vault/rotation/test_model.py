@@ -309,6 +309,7 @@ def test_row_44_model_detects_state_machine_bugs(name: str, monkeypatch: pytest.
 
 @pytest.mark.rule("S44")
 @pytest.mark.parametrize("machine", [Frozen, Replayed, Hasty], ids=lambda each: each.__name__.lower())
+@pytest.mark.system
 def test_row_44_model_detects_participant_bugs(machine: type[Rotations]) -> None:
     with pytest.raises(AssertionError):
         check_histories(machine, EXAMPLES, shrink=False)

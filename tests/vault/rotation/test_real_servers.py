@@ -76,9 +76,8 @@ def consumer() -> Iterator[Path]:
 
 
 @pytest.mark.rule("D2", "D4", "S44", "S47")
-@pytest.mark.parametrize(
-    "check", [each if each == "postgres" else pytest.param(each, marks=pytest.mark.system) for each in KINDS]
-)
+@pytest.mark.parametrize("check", KINDS)
+@pytest.mark.system
 def test_crashes_during_rotation_lose_no_logins_or_rows(
     check: str,
     request: pytest.FixtureRequest,

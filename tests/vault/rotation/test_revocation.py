@@ -112,6 +112,7 @@ def test_postgres_rejects_the_revoked_password_while_the_consumer_is_down(
 
 
 @pytest.mark.parametrize("target", ["delphi", "sparta"], ids=["another node", "the provider's node"])
+@pytest.mark.system(except_for=["the provider*"])
 def test_a_move_after_the_revocation_does_not_delay_it(rotated: RotationMesh, target: str) -> None:
     rotated.world.edit("nodes/sparta.yaml", ["public"], "sparta.example.org")
     rotated.server.sessions.add(STOLEN)
@@ -148,6 +149,7 @@ def test_a_revocation_cannot_be_abandoned_or_replaced_by_an_ordinary_rotation(ro
 
 
 @pytest.mark.parametrize("cause", ["request", "max-age"])
+@pytest.mark.system(except_for=["request"])
 def test_later_rotations_wait_for_the_reader_again(rotated: RotationMesh, cause: str) -> None:
     world = rotated.world
     world.edit("contracts/postgres-database.yaml", ["credential", "max-age"], "30d")

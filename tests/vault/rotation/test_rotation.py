@@ -245,6 +245,7 @@ def test_old_provider_keeps_the_login_until_the_new_one_works(rotated: RotationM
 
 @pytest.mark.rule("D9", "G8")
 @pytest.mark.parametrize("phase", [Phase.ENSURE, Phase.MOVE, Phase.RETIRE])
+@pytest.mark.system(except_for=["move"])
 def test_pin_during_a_rotation_still_waits_for_the_copy(rotated: RotationMesh, phase: Phase) -> None:
     rotated.world.use_manual_moves()
     world = rotated.world
@@ -288,6 +289,7 @@ def test_a_consumer_that_goes_back_to_its_provider_waits_for_the_vault(rotated: 
 
 
 @pytest.mark.rule("G8", "D2")
+@pytest.mark.system
 def test_a_consumer_that_moves_takes_its_login_along(rotated: RotationMesh) -> None:
     rotated.ask(1)
     phases(rotated, 4)
@@ -369,6 +371,7 @@ def test_first_start_login_is_kept_at_a_new_provider(rotated: RotationMesh) -> N
 
 @pytest.mark.rule("G8", "D2")
 @pytest.mark.parametrize("rounds", [0, 2], ids=["at rest", "during a rotation"])
+@pytest.mark.system(except_for=["during a rotation"])
 def test_fresh_database_gets_a_new_login(rotated: RotationMesh, rounds: int) -> None:
     """The new login restarts the application, which recreates its tables and administrator."""
     if rounds:

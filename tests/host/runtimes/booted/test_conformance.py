@@ -62,6 +62,8 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     in_folders = [name for name in RUNTIMES if BENCHES.get(name) is FolderBench]
     # CI has time for one machine, and the booted quick start runs podman without Quadlet.
     marks = {"podman": [pytest.mark.real, pytest.mark.system]}
+    if "changed" in metafunc.fixturenames:  # CI tests the later steps with a simulated runtime
+        marks = dict.fromkeys(RUNTIMES, marks["podman"])
     booted = [name for name in RUNTIMES if name not in in_folders]
     runtimes = [pytest.param(name, marks=marks.get(name, pytest.mark.real)) for name in booted]
     if metafunc.function.__name__ in NEED_NO_CONTAINER:

@@ -50,6 +50,7 @@ def owner_and_mode(path):
 
 
 @pytest.mark.real
+@pytest.mark.system
 def test_only_new_directories_get_owner_and_mode_from_image(request):
     bench = PodmanBench(request, "podman")
     image, srv = image_of_app(bench), bench.root / "srv"
