@@ -115,6 +115,9 @@ MISTAKES = {
 
 
 @pytest.mark.parametrize("mistake", MISTAKES)
+@pytest.mark.system(
+    except_for=["a pin misspelt", "a provider taken away", "a port placed twice", "a number unquoted"]
+)
 def test_fix_restores_intent_and_changes_nothing_else(mesh, mistake):
     path, old, wrong, right = MISTAKES[mistake]
     file = mesh / path
@@ -288,6 +291,7 @@ def test_every_refusal_has_automatic_fix_or_exemption():
     assert all(any(name.startswith(each) for name in unanswered) for each in MANUAL_FIX_CASES)
 
 
+@pytest.mark.system
 def test_placeholders_of_commands_are_separate_words():
     """Scripts split a command at spaces, and at the `@` in NAME@NODE."""
     answers = [each for name in REFUSED for found in refusals(*load_case(name)) for each in found["answers"]]
@@ -322,6 +326,7 @@ def files_after_fix(files, answer, fill=fill_placeholders):
     return mended
 
 
+@pytest.mark.system
 def test_suggested_edits_fix_their_refusal():
     followed = 0
     for name in REFUSED:

@@ -37,6 +37,7 @@ def check_output(folder: Path, face: str, seed: str) -> bytes:
 @pytest.mark.rule("B10")
 @pytest.mark.rule("B22")
 @pytest.mark.parametrize("face", FORMATS)
+@pytest.mark.system(except_for=["json"])
 def test_output_is_independent_of_hash_seed(face: str, tmp_path: Path) -> None:
     write_mesh(tmp_path, FILES | SECOND_POSTGRES | BROKEN)
     first, *others = (check_output(tmp_path, face, seed) for seed in ("0", "1", "4711"))

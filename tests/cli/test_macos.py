@@ -67,7 +67,7 @@ def deployed(mac):
     return mac
 
 
-@pytest.mark.integration
+@pytest.mark.system
 def test_deployment_is_fetched_and_shown(deployed):
     status = deployed.query("status")
     assert [each["node"] for each in status["nodes"]] == ["delphi"]
@@ -75,7 +75,7 @@ def test_deployment_is_fetched_and_shown(deployed):
     assert "Start" in deployed.gitmesh("history")
 
 
-@pytest.mark.integration
+@pytest.mark.system
 def test_edits_are_checked_planned_and_pushed(deployed):
     deployed.gitmesh("set postgres env.TZ=Europe/Athens")
     deployed.gitmesh("set postgres env.API_TOKEN --secret", given="GMCANARY-token")
@@ -90,7 +90,7 @@ def test_edits_are_checked_planned_and_pushed(deployed):
     assert sync.returncode == 130
 
 
-@pytest.mark.integration
+@pytest.mark.system
 def test_doctor_checks_the_workstation(deployed):
     states = {each["subject"]: each["state"] for each in deployed.query("doctor")["findings"]}
     assert [states[each] for each in ("machine", "git", "ssh", "clone", "origin")] == ["ok"] * 5
@@ -102,7 +102,7 @@ def test_every_command_loads(mac):
     assert "--engine" in mac.gitmesh("release --help")
 
 
-@pytest.mark.integration
+@pytest.mark.system
 def test_node_commands_are_refused(deployed):
     deployed.gitmesh("pull --root ../delphi", code=1)
     assert not (deployed.folder / "delphi/var/lib/gitmesh/files").exists()

@@ -279,6 +279,7 @@ def test_repeating_continues_after_ctrl_c(clone: Path) -> None:
 
 @pytest.mark.in_process_git
 @pytest.mark.parametrize("follows_hint", [False, True])
+@pytest.mark.system(except_for=["True"])
 def test_an_edit_is_deployed_by_its_flag_or_its_hint(
     mesh: World, follows_hint: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:

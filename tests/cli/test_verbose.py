@@ -12,6 +12,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 NODES = [f"node{number:02}" for number in range(MANY_NODES + 2)]
 
 
+@pytest.mark.system
 def test_only_verbose_output_names_every_node(tmp_path):
     def run(*command, code=0):
         done = gitmesh(*command)

@@ -55,6 +55,7 @@ def folder() -> Iterator[Path]:
 @pytest.mark.real
 @pytest.mark.rule("E6", "G13")
 @pytest.mark.parametrize("superuser", ["gitea", "postgres"])
+@pytest.mark.system(except_for=["gitea"])
 def test_superuser_database_gets_an_unprivileged_owner(folder: Path, superuser: str) -> None:
     run_postgres_program("initdb", "--username=gitea", "--auth=trust", "--no-sync", f"--pgdata={folder}/data")
     (folder / "data/pg_hba.conf").write_text("host all all 127.0.0.0/8 trust\n")

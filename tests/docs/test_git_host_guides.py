@@ -19,7 +19,7 @@ TEXT = "".join((PROJECT / f"docs/how-to/{page}.md").read_text() for page in ("gi
 BLOCKS = re.findall(r"^```sh\n(.*?)^```$", TEXT, re.MULTILINE | re.DOTALL)
 
 
-@pytest.mark.integration
+@pytest.mark.system
 @pytest.mark.rule("F5")
 def test_each_command_runs_as_it_is_written(tmp_path: Path) -> None:
     require((Path(sys.executable).parent / "pre-commit").exists(), "pre-commit is not installed")

@@ -30,6 +30,7 @@ def scripts(text):
     return [step["run"] for step in job["steps"]], job.get("env", {})
 
 
+@pytest.mark.system
 def test_one_pull_request_is_opened_for_the_updates(tmp_path, monkeypatch):
     monkeypatch.setattr("tests.forge.mock_forges.TOKEN", TOKEN)
     (clone, install, update), variables = scripts(WORKFLOW)

@@ -126,6 +126,7 @@ def test_publishing(attempt, command, condition):
     "command", [each for each in COMMANDS if each.resumes_commits], ids=lambda each: each.name
 )
 @pytest.mark.rule("I12")
+@pytest.mark.system(except_for=["add", "restore", "upgrade"])
 def test_unpushed_commits_are_recognised_by_content(attempt, command):
     world, start = attempt.world, git(attempt.world.mesh, "rev-parse", "HEAD")
     run(attempt, command)

@@ -84,6 +84,7 @@ def shop(world, registry, tmp_path, monkeypatch):  # noqa: F811 - a fixture
     return project
 
 
+@pytest.mark.system
 def test_later_release_applies_new_options_and_accepts_the_first_ones(shop):
     first = ("--worker=work", "--set=env.MODE=fast", "--health=/up")
     shop.release("shop", *first, "--yes")
@@ -160,6 +161,7 @@ def test_edited_module_is_refused_with_the_lines_to_add(shop):
     assert shop.release("shop", "--worker=work", "--release-command=migrate")["changed"]
 
 
+@pytest.mark.system
 def test_removed_service_returns_with_a_forgotten_database(shop):
     shop.release("shop", "--yes")
     (shop.world.mesh / "assignments/athens/shop.yaml").unlink()
@@ -190,6 +192,7 @@ def test_new_volume_of_a_second_container_is_reported(shop):
     assert warning.startswith("shop.worker:")
 
 
+@pytest.mark.system
 def test_name_with_an_environment_adds_an_instance(shop):
     shop.release("shop", "--worker=work", "--yes")
     production = runs(shop.world, "shop@athens")
@@ -320,6 +323,7 @@ def test_password_in_a_command_is_refused_before_the_build(shop, option):
     assert "GMCANARY" not in git(shop.world.mesh, "log", "--all", "--patch")
 
 
+@pytest.mark.system
 def test_doubtful_value_in_a_command_is_released_with_a_warning(shop):
     shop.release("shop", "--yes")
     (warning,) = shop.release("shop", "--worker=celery -b amqp://guest:guest@broker", "--yes")["warnings"]

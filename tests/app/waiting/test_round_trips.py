@@ -119,6 +119,7 @@ def release(world: World, value: str) -> str:
     return (folder / "progress").read_text()
 
 
+@pytest.mark.system
 def test_release_shares_its_logins_and_announces_the_switch(mesh: World, tmp_path: Path) -> None:
     # The push outlasts the second login, as it would over a network.
     await_pull = f"timeout 30 sh -c 'until test -s {tmp_path}/pulls; do sleep 0.1; done'"
@@ -141,6 +142,7 @@ def test_release_shares_its_logins_and_announces_the_switch(mesh: World, tmp_pat
     assert not any(f"127.0.0.1:{each.split()[1]} " in listing for each in logins)
 
 
+@pytest.mark.system
 def test_last_step_of_start_does_not_wait_for_the_timer(mesh: World, tmp_path: Path) -> None:
     step = wait_step(Mock(folder=mesh.mesh))
     with subprocess.Popen(["sh", "-ec", f"{step._prelude()}\n{step.script}"], start_new_session=True) as wait:

@@ -256,6 +256,7 @@ def test_a_refused_push_is_tried_again_and_a_protected_main_gets_a_branch(mesh: 
     assert add_json(mesh, "notes")["password"]
 
 
+@pytest.mark.system
 def test_deleted_and_squashed_branches_do_not_block_later_pull_requests(mesh: World) -> None:
     git(mesh.mesh, "add", "modules/notes")
     git(mesh.mesh, "commit", "-qm", "Import")

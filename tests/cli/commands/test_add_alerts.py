@@ -102,6 +102,7 @@ def mailpit(network, mode):
 
 
 @pytest.mark.real
+@pytest.mark.system
 def test_ntfy_gets_one_test_message_for_each_run(mesh, tmp_path, monkeypatch):
     require(shutil.which("ntfy"), "ntfy is not installed")
     address = f"127.0.0.1:{free_port()}"
@@ -200,6 +201,7 @@ def test_relay_is_verified_and_node_output_stays_text(mesh, network, tmp_path):
     (tmp_path / "users").unlink()
 
 
+@pytest.mark.system
 def test_start_offers_alerts_which_follow_a_move(mesh, monkeypatch):
     first = SimpleNamespace(folder=mesh.mesh, existing_mesh=lambda: open_mesh(mesh.mesh).mesh)
 

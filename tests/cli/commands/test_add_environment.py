@@ -47,6 +47,7 @@ def deploy_one_server(world):
     upgrade(world)
 
 
+@pytest.mark.system
 def test_staging_on_one_server_restarts_nothing(tmp_path, monkeypatch):
     world = World.begin(tmp_path / "single")
     monkeypatch.chdir(world.mesh)
@@ -136,6 +137,7 @@ def test_instance_keeps_its_environment_on_another_node():
 
 
 @pytest.mark.usefixtures("staging")
+@pytest.mark.system
 def test_removed_instance_returns_to_its_environment(world):
     upgrade(world)
     run("remove trial")
@@ -199,6 +201,7 @@ def test_import_disables_an_instances_route(world):
 
 
 @pytest.mark.usefixtures("staging")
+@pytest.mark.system
 def test_production_added_after_staging_gets_seats_and_shares_sign_on(world):
     git(world.mesh, "rm", "-q", "assignments/athens/gitea.yaml", "assignments/sparta/postgres.yaml")
     for path, blob in bundled_module("sso").items():
@@ -212,6 +215,7 @@ def test_production_added_after_staging_gets_seats_and_shares_sign_on(world):
 
 
 @pytest.mark.usefixtures("in_mesh")
+@pytest.mark.system
 def test_staging_names_omitted_settings_and_can_be_selected(world):
     run("set gitea env.LIVE_KEY=1 env.COLOUR=red")
     prepare(world)

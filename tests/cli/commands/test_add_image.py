@@ -76,6 +76,7 @@ def assert_unchanged(world, title="Prepare"):
     assert (git(world.mesh, "status", "--short"), git(world.bare, "log", "-1", "--format=%s")) == ("", title)
 
 
+@pytest.mark.system
 def test_variables_and_tags_reach_the_application_but_not_its_redis(mesh, registry):
     check = {"Test": ["CMD-SHELL", "curl -f http://localhost:3000/up || exit 1"]}
     image = {**WEB, "User": "node", "Healthcheck": check, "Entrypoint": ["node", "server.js"]}
@@ -105,6 +106,7 @@ def test_variables_and_tags_reach_the_application_but_not_its_redis(mesh, regist
 
 
 @pytest.mark.parametrize(("health", "warnings"), [("none", 1), ("/up", 0)])
+@pytest.mark.system
 def test_replicas_without_an_http_check_get_a_warning(mesh, registry, health, warnings):
     registry.push("example/storefront:1.4", **WEB, User="node")
     mesh.edit("mesh.yaml", ["gitmesh"], __version__)
@@ -136,6 +138,7 @@ def test_first_command_supplies_plain_and_secret_variables(mesh, registry, tmp_p
     key.unlink()
 
 
+@pytest.mark.system
 def test_same_image_takes_a_forgotten_database_and_a_file_of_variables(mesh, registry, tmp_path):
     registry.push("example/storefront:1.4", **WEB)
     (file := tmp_path / "variables").write_text("MODE=fast\nSECRET_KEY=GMCANARY-1\n")
@@ -149,6 +152,7 @@ def test_same_image_takes_a_forgotten_database_and_a_file_of_variables(mesh, reg
     assert ({*web.env}, {*web.env_file}) == ({"PORT", "MODE"}, {"SECRET_KEY", "DATABASE_URL"})
 
 
+@pytest.mark.system
 def test_options_for_another_node_leave_the_first_one_unchanged(mesh, registry):
     registry.push("example/storefront:1.4", **WEB)
     add(mesh, SHOP, "--name", "shop", "--port", "none", *ON_ATHENS)
@@ -207,6 +211,7 @@ def test_mistakes_write_nothing(mesh, registry):
     assert_unchanged(mesh)
 
 
+@pytest.mark.system
 def test_answers_are_kept_when_a_pull_request_is_resumed(mesh, registry, monkeypatch):
     digest = registry.push(
         "example/shop:1", ExposedPorts={"8000/tcp": {}, "9090/tcp": {}}, Volumes={"/srv": {}}

@@ -32,6 +32,7 @@ def test_last_application_of_a_node_is_restored_after_its_removal(notes: World) 
     assert note(notes).read_text() == "second" and list(note(notes).parent.parent.glob("*.replaced-*"))
 
 
+@pytest.mark.system
 def test_mistakes_lead_to_the_right_option(
     notes: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

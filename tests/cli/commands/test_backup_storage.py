@@ -146,6 +146,7 @@ def denying_server(status: int, kind: str) -> Iterator[str]:
         ("s3", 403, "application/xml", True, 1),
     ],
 )
+@pytest.mark.system(except_for=["s3-403-application/xml*"])
 def test_403_is_only_a_warning_if_no_node_can_be_asked(
     world, tmp_path, node_program, *, scheme, status, kind, is_node_asked, code
 ):

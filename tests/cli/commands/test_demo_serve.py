@@ -19,7 +19,7 @@ import pytest
 
 from tests.real import PROJECT
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.system
 
 TUTORIAL = (PROJECT / "docs/tutorial/local-mesh.md").read_text()
 NEED_A_SERVER = (

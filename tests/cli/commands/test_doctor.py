@@ -128,6 +128,7 @@ def test_a_deploy_that_has_expired(world: World) -> None:
 
 @pytest.mark.rule("E2")
 @pytest.mark.parametrize("damage", ["gone", "empty", "garbage", "folder"])
+@pytest.mark.system(except_for=["garbage"])
 def test_damaged_file_does_not_stop_other_checks(settled: World, tmp_path: Path, damage: str) -> None:
     """Damage each file of a node in turn. The remaining checks must still run."""
     world = copy_of(settled, tmp_path / "world")

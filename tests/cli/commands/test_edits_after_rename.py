@@ -34,6 +34,7 @@ def test_rename_leaves_no_duplicate_pin_or_rotation(tmp_path):
 
 
 @pytest.mark.parametrize("reverted", [False, True])
+@pytest.mark.system(except_for=["True"])
 def test_orphans_follow_empty_node_renamed_back(tmp_path, reverted):
     world = create_world(tmp_path, V0_2)
     run(world, "node", "rename", "athens", "corinth")

@@ -140,6 +140,7 @@ def test_rollback_warns_only_about_migrations_that_may_have_run(world, has_job):
     assert "v4" in to_confirm and notes == has_job
 
 
+@pytest.mark.system
 def test_older_formats_show_only_the_current_outcome(world):
     world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
     release(world, 4)
@@ -149,6 +150,7 @@ def test_older_formats_show_only_the_current_outcome(world):
     assert versions(world) == ("v5", None, "v5", "previous (v5 rejected)")
 
 
+@pytest.mark.system
 def test_history_follows_a_service_until_its_removal(world):
     release(world, 1)
     bad = release(world, 2, "bad")
@@ -173,6 +175,7 @@ def test_history_follows_a_service_until_its_removal(world):
     assert len(history(world, "web@delphi")) == 2
 
 
+@pytest.mark.system
 def test_only_a_services_own_changes_are_listed(world):
     write_version(world, 1)
     world.write("assignments/athens/second.yaml", "module: web\n")
@@ -193,6 +196,7 @@ def test_only_a_services_own_changes_are_listed(world):
     assert [each.value for each in option.shell_complete(context, rotation[:6])] == [rotation[:10]]
 
 
+@pytest.mark.system
 def test_values_that_only_reach_a_provider_are_listed(world):
     write_version(world, 1)
     first = deploy(world)
@@ -211,6 +215,7 @@ def test_a_version_in_place_of_a_commit_leads_to_the_history(world):
     assert done.exit_code == 1 and "gitmesh history web" in done.stderr
 
 
+@pytest.mark.system
 def test_authors_are_those_who_edited_the_service(world):
     write_version(world, 1)
     deploy(world)
@@ -229,6 +234,7 @@ def test_authors_are_those_who_edited_the_service(world):
     assert "Grace" in text and "Ada" in text and text.replace("\n", "").isprintable()
 
 
+@pytest.mark.system
 def test_a_squash_merge_is_one_commit(world):
     write_version(world, 1)
     deploy(world)
@@ -246,6 +252,7 @@ def test_a_squash_merge_is_one_commit(world):
     assert columns(newest["commits"], "author", "subject") == [("Grace", "Release web v3 (#7)")]
 
 
+@pytest.mark.system
 def test_staging_and_previews_have_their_own_history(world):
     def pin(number):
         return f"images: {{web: 'v{number}@sha256:{str(number) * 64}'}}\n"
@@ -266,6 +273,7 @@ def test_staging_and_previews_have_their_own_history(world):
     assert {name: columns(history(world, name), "event", "version") for name in expected} == expected
 
 
+@pytest.mark.system
 def test_consumers_and_releases_add_no_entries_to_their_providers(world):
     def write_web(number, requires=""):
         image = f"registry.example.org/web:v{number}@sha256:{str(number) * 64}"

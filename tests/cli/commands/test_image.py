@@ -169,6 +169,7 @@ def test_copy_without_its_range_keeps_that_of_its_release(mesh, registry, releas
         ("1.5.0", "1970-01-01", ("1.5.0", [])),
     ],
 )
+@pytest.mark.system
 def test_tags_of_an_abandoned_scheme(mesh, registry, tag, created, expected):
     old, _ = (registry.push(f"example/notes:{each}", created="2025-05-01") for each in ("1.4.8", "1.4.9"))
     registry.push(f"example/notes:{tag}", created=created)
@@ -367,6 +368,7 @@ def test_new_tag_of_the_same_image_needs_no_pin(mesh, registry):
     assert f":1.1@{digest}" in file.read_text()
 
 
+@pytest.mark.system
 def test_ci_recipe_commits_the_exact_tag_once(mesh, registry, tmp_path):
     write_web_and_worker(mesh)
     digest = registry.push("example/notes:1.1")

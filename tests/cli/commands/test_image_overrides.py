@@ -67,6 +67,7 @@ def tags(world, name):
     return [tag_of(each.image) for each in module_with_images(mesh, mesh.assignments[f"{name}@athens"]).runs]
 
 
+@pytest.mark.system
 def test_set_edits_a_module_or_one_assignment(world):
     image(world, "set staging missing", 1)
     image(world, "set staging other/shop:1.1", 2)
@@ -159,6 +160,7 @@ def test_rollback_and_restore_change_one_assignment(world, name, file):
     assert (tags(world, name), changed_since(world, "HEAD")) == (["1.0"] * 3, [file])
 
 
+@pytest.mark.system
 def test_rollback_names_the_command_that_returns_the_whole_module(world):
     def suggestions():
         done = gitmesh("rollback", "shop", "--yes", "--repo", world.mesh)
@@ -259,6 +261,7 @@ def test_a_catalogue_update_names_the_overrides_that_it_misses(world, monkeypatc
     assert ["staging@athens" in each for each in warnings] == [True]
 
 
+@pytest.mark.system
 def test_subjects_name_the_service_and_its_version(world, monkeypatch):
     monkeypatch.setattr("gitmesh.cli.output.sync.sync_with_progress", lambda *_, **__: SyncOutput("", {}, 0))
 

@@ -464,6 +464,7 @@ def test_a_misspelt_key_is_refused_without_its_password(mesh: Path, forge: Path)
 
 
 @pytest.mark.parametrize("gone", [".env", "a.env", "b.env", "more.yaml", "base.yaml", "app.conf"])
+@pytest.mark.system(except_for=[".env", "more.yaml"])
 def test_missing_input_file_removes_nothing(mesh, forge, gone):
     web = (
         "image: example/forge:2, env_file: [a.env, {path: b.env, required: false}], "

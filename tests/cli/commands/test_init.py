@@ -206,13 +206,14 @@ def test_printed_commands_set_up_mesh(tmp_path: Path, who: str) -> None:
 
 @pytest.mark.integration
 @pytest.mark.parametrize("forge", ["github", "gitlab"])
+@pytest.mark.system(except_for=["github"])
 def test_controller_in_ci_is_not_assigned_to_a_node(tmp_path: Path, forge: str) -> None:
     assert init(tmp_path, GITHUB | {"--forge": forge, "--controller": "ci"}).exit_code == 0
     assert len([*tmp_path.glob(f".{forge}/**/deploy.yml")]) == 1
     assert not (tmp_path / "assignments/delphi/gitmesh-controller.yaml").exists()
 
 
-@pytest.mark.integration
+@pytest.mark.system
 def test_mailbox_instructions_include_disabling_actions(tmp_path: Path) -> None:
     """Nodes can push workflows to the mailbox, and only a setting on the forge keeps those from running."""
     texts = {

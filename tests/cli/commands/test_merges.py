@@ -58,6 +58,7 @@ def merge_commands(mesh: Path, theirs: str, ours: str) -> Mesh:
 
 
 @pytest.mark.parametrize("before", [0, 4])
+@pytest.mark.system
 def test_two_rotations_merge(mesh: Path, before: int) -> None:
     if before:
         (mesh / "rotations.yaml").write_text(f"{ONE}: {before}\n{OTHER}: {before}\n")
@@ -101,6 +102,7 @@ def test_two_choices_merge(mesh: Path) -> None:
 @pytest.mark.parametrize(
     "begun", [None, "assign gitea athens", "assign gitea athens --set web.name=git.example.org", SET]
 )
+@pytest.mark.system(except_for=["None"])
 def test_pin_and_value_merge(mesh: Path, begun: str | None) -> None:
     if begun is not None:
         (mesh / "assignments/athens/gitea.yaml").write_text("")
@@ -121,6 +123,7 @@ def test_edited_flow_mapping_merges(mesh: Path, other: str) -> None:
 
 
 @pytest.mark.parametrize("committed", [False, True])
+@pytest.mark.system
 def test_editor_settings_do_not_conflict(mesh: Path, committed: bool) -> None:
     assert "out of git" not in run(mesh, "schema --write")
     if committed:

@@ -105,6 +105,7 @@ def conflicts(mesh: Path, path: str, commands: Sequence[str]) -> list[tuple[str,
 
 
 @pytest.mark.parametrize("before", [None, "", BY_HAND, BY_HAND.replace("\n", "\r\n").rstrip()])
+@pytest.mark.system(except_for=["None"])
 def test_every_pair_merges_once_assign_has_written_the_file(mesh: Path, before: str | None) -> None:
     if before is not None:
         (mesh / FILE).write_bytes(before.encode())

@@ -36,6 +36,7 @@ def deploy_output(world: World) -> str:
     return gitmesh("deploy", "--root", world.root("delphi"), "--origin", world.origin).output
 
 
+@pytest.mark.system
 def test_expired_approval_suggests_one_command(world: World) -> None:
     require_approvals(world)
     world.pass_time(91 * DAY)

@@ -294,6 +294,7 @@ def test_missing_enrolment_or_token_is_reported(mesh: MeshSetup) -> None:
 @pytest.mark.parametrize(
     "node", ["../n2", "N1", "n\u0456c", "a/b", "", "-n", "n-", "a" * 64, "athens\x1b[31m", ".", "n2\n"]
 )
+@pytest.mark.system(except_for=["../n2", "a/b"])
 def test_row_61_a_hostile_node_id_makes_no_file(mesh: MeshSetup, node: str) -> None:
     before = file_contents(mesh.mesh)
     for command in ("add", "accept"):

@@ -66,6 +66,7 @@ def test_status_notes_that_backups_are_off(mesh: MeshSetup) -> None:
 @pytest.mark.parametrize(
     ("command", "no_colour"), [("node list", ""), ("list", ""), ("status", ""), ("list", "1"), ("add", "1")]
 )
+@pytest.mark.system(except_for=["node list-"])
 def test_output_fits_the_terminal(mesh: MeshSetup, command: str, no_colour: str) -> None:
     output = run_in_terminal(mesh, command, no_colour)
     assert max(map(len, click.unstyle(output).splitlines())) <= 80

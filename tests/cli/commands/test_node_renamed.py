@@ -24,6 +24,7 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.rule("G8")
+@pytest.mark.system
 def test_node_and_status_suggest_enrol_renamed(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     world.commit_push()

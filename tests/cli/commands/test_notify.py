@@ -332,6 +332,7 @@ def test_ntfy_shows_plain_text(tmp_path, count):
 
 @pytest.mark.parametrize("has_memory", [True, False])
 @with_private_mounts
+@pytest.mark.system(except_for=["True"])
 def test_full_disk_under_cron_is_one_alert(world, webhook, tmp_path, monkeypatch, has_memory):
     """The clone, the history and the temporary files share the disk. A Mac has no folder in memory."""
     memory = tmp_path / "shm"

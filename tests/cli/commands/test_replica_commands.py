@@ -72,6 +72,7 @@ def read(schema, *words):
 
 
 @pytest.mark.parametrize("name", ["shop", "shop@sparta", "sparta"])
+@pytest.mark.system(except_for=["shop"])
 def test_list_has_one_row(calls, name):
     (row,) = (each for each in read("list", "list", name)["services"] if each["module"] == "shop")
     assert (row["id"], [each["id"] for each in row["copies"]]) == (COPIES[0], COPIES)
@@ -119,6 +120,7 @@ def test_what_if_says_that_it_ignores_edits(shop, calls):
         (shop.mesh / SHOP).write_text(before)
 
 
+@pytest.mark.system
 def test_overview_links_the_copies(calls, tmp_path):
     assert gitmesh("overview", tmp_path / "site").exit_code == 0
     page = (tmp_path / "site/services/shop@sparta.html").read_text()

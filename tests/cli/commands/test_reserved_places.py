@@ -28,6 +28,7 @@ def world(tmp_path):
 
 
 @pytest.mark.parametrize("place", ["/srv/a", "/srv/a/b", "/srv/a/b/c"])
+@pytest.mark.system(except_for=["/srv/a/b"])
 def test_a_place_is_held_until_its_data_has_left(world, place):
     run(world, "place", "gitea@athens", "data", place)
     assert [each["subject"] for each in run_json(world, "check")["refusals"]] == ["gitea@athens.data"]

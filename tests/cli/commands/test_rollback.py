@@ -73,6 +73,7 @@ def replace_text(file: Path, old: str, new: str) -> None:
 
 
 @pytest.mark.parametrize("style", ["--no-ff", "--squash"])
+@pytest.mark.system(except_for=["--squash"])
 def test_a_merge_is_undone_for_one_service_only(world: World, style: str) -> None:
     good = git(world.mesh, "rev-parse", "HEAD")
     git(world.mesh, "switch", "-qc", "topic")
@@ -110,6 +111,7 @@ def assert_stays_at(world: World, revision: str) -> None:
     assert not changed_since(world, revision)
 
 
+@pytest.mark.system
 def test_repeating_a_rollback_changes_nothing(world: World) -> None:
     first = git(world.mesh, "rev-parse", "HEAD")
     good, bad = (deploy(world, f"set gitea@athens env.A {each}") for each in "12")
@@ -141,6 +143,7 @@ def test_a_manual_return_is_undone_after_confirmation(world: World) -> None:
         ("values/web.yaml", ["mesh", "env.A"]),
     ],
 )
+@pytest.mark.system(except_for=["modules/*"])
 def test_a_shared_file_needs_confirmation(world: World, path: str, keys: list[str]) -> None:
     (world.mesh / path).parent.mkdir(exist_ok=True)
     (world.mesh / path).touch()
@@ -266,6 +269,7 @@ def test_a_default_provider_that_stays_is_named(world: World) -> None:
 
 
 @pytest.mark.parametrize("name", ["gitea", "gitea@athens"])
+@pytest.mark.system(except_for=["gitea"])
 def test_hint_for_a_removed_service_restores_its_settings(world: World, name: str) -> None:
     good = deploy(world, "set gitea env.COLOUR=green")
     deploy(world, "remove gitea")

@@ -274,6 +274,7 @@ def test_what_if_works_without_origin(world: World) -> None:
         assert "last fetched" in gitmesh("what-if", "delphi", "--repo", world.mesh).stderr
 
 
+@pytest.mark.system
 def test_what_if_commands_move_assignments(world: World) -> None:
     git(world.mesh, "fetch", "-q")
     git(world.mesh, "branch", "-q", "--set-upstream-to=origin/main")

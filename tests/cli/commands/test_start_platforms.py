@@ -71,6 +71,7 @@ def test_existing_node_is_upgraded_as_it_is(laptop: Laptop) -> None:
 
 
 @pytest.mark.parametrize("broken", [{"apt": "404 Not Found"}, {"unavailable": "skopeo"}])
+@pytest.mark.system(except_for=["broken0"])
 def test_broken_apt_blocks_a_node_only_for_a_required_package(laptop: Laptop, broken: dict[str, str]) -> None:
     facts = running_node_facts(laptop) | {"wheel": "other"} | broken
     assert laptop.start("--dry-run", **facts | {"lacks": "skopeo"}).exit_code == 0

@@ -98,6 +98,7 @@ def test_node_pulls_for_new_mail_before_the_vault_has_finished(mesh: World) -> N
 
 
 @pytest.mark.parametrize("name", ["notes", "notes@athens"])
+@pytest.mark.system(except_for=["notes"])
 def test_removal_is_awaited(mesh: World, name: str) -> None:
     mesh.commit_push()
     sync(mesh, "notes@athens", code=0)
@@ -169,6 +170,7 @@ def test_unpushed_and_refused_commits_are_not_reported_as_deployed(mesh: World) 
     assert sync(mesh, code=1)["error"]["command"].startswith("git pull --rebase")
 
 
+@pytest.mark.system
 def test_polls_read_the_clone_once(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mesh_status, "open_settings", opened := Mock(wraps=mesh_status.open_settings))
     monkeypatch.setattr(lost_history, "_last_seen_deploy", seen := Mock(wraps=lost_history._last_seen_deploy))
@@ -177,6 +179,7 @@ def test_polls_read_the_clone_once(mesh: World, monkeypatch: pytest.MonkeyPatch)
     assert (opened.call_count, seen.call_count) == (1, 1)
 
 
+@pytest.mark.system
 def test_clone_has_the_new_record_afterwards(mesh: World) -> None:
     mesh.commit_push()
     sync(mesh, "notes@athens", code=0)
@@ -229,6 +232,7 @@ def test_edited_tag_is_reported_until_the_digest_changes(mesh: World, release: s
     assert version() == "1.77.6"
 
 
+@pytest.mark.system
 def test_sites_are_requested_through_the_proxy(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(socket, "create_connection", Mock(side_effect=ConnectionRefusedError))
     mesh.write("modules/notes/module.yaml", f"{NOTES}    http: 8080\n")
@@ -259,6 +263,7 @@ def test_hints_on_a_forge_do_not_push_to_main(mesh: World) -> None:
 
 
 @pytest.mark.parametrize("command", ["deploy", "pull"])
+@pytest.mark.system
 def test_node_commands_on_a_workstation_suggest_sync(
     mesh: World, monkeypatch: pytest.MonkeyPatch, command: str
 ) -> None:
@@ -273,6 +278,7 @@ def test_node_commands_on_a_workstation_suggest_sync(
     assert done.exit_code == 0, (done.output, done.exception)
 
 
+@pytest.mark.system
 def test_setting_a_secret_takes_one_command(mesh: World) -> None:
     mesh.commit_push()
     git(mesh.mesh, "config", "user.name", "operator")

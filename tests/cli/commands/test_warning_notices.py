@@ -20,6 +20,7 @@ FULL = Condition("sparta", Reason.DISK_FULL, "has a full disk at /", Severity.FA
 
 
 @pytest.mark.parametrize("sender", ["job", "cron"])
+@pytest.mark.system(except_for=["job"])
 def test_disk_warning_is_resolved_only_when_the_disk_has_room(watch, sender):
     world, mail = watch.world, ReportMailbox(watch.world)
     if sender == "cron":

@@ -99,7 +99,7 @@ def test_enrolment_records_architecture(mesh: MeshSetup) -> None:
     assert open_mesh(mesh.mesh).mesh.nodes["athens"].machine == {"cpus": 2, "arch": "aarch64"}
 
 
-@pytest.mark.integration
+@pytest.mark.system
 def test_peers_are_added_replaced_and_removed(mesh: MeshSetup) -> None:
     alone = deploy_wireguard_config(mesh)
     assert "Address = 10.213.4.1/22" in alone and "[Peer]" not in alone
