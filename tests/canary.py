@@ -233,8 +233,8 @@ def _object_leaks(folder: Path, repo: Path, seen: list[str]) -> list[Leak]:
 
 REVEALING_COMMANDS = frozenset({"reveal"})
 TOKEN_COMMANDS = (["node", "add"], ["node", "replace"])
-"""The commands that print a one-time token on its own line."""
-_TOKEN = re.compile(r"^gitmesh-enrol-1:\S+$", re.MULTILINE)
+"""The commands that print a one-time token on its own line, or as a JSON value."""
+_TOKEN = re.compile(r'^gitmesh-enrol-1:\S+$|"token": "gitmesh-enrol-1:[^"]+"', re.MULTILINE)
 SUBPROCESS_EXEMPTIONS = {
     "tests/repo/git/test_transport.py::test_credentials_are_not_told": "a remote's URL with a password in it",
 }

@@ -12,6 +12,7 @@ from gitmesh.app.add.draft import suitability_table
 from gitmesh.app.add.run import AddResult
 from gitmesh.app.add.wiring import Connection
 from gitmesh.app.errors import UsageError
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.prompts import read_secret_input
 from gitmesh.core.plan.mesh_plan import MeshPlan
@@ -54,6 +55,8 @@ class TerminalAddListener(Struct, frozen=True):
 
     def confirm_commit(self, plan: MeshPlan | None, paths: set[str], excluded: set[str]) -> bool:
         """Show the plan and ask unless --yes was passed. Raise UsageError if prompting is impossible."""
+        if change_options().plans_later:
+            return True
         if plan is not None:
             self._print(as_summary(plan))
         self._print(f"to commit: {', '.join(sorted(paths))}")

@@ -1,4 +1,4 @@
-"""Run a command that edits the mesh repository, and finish its change for `--sync` or `--pr`."""
+"""Run a command that edits the mesh repository, and publish its change if the operator wants that."""
 
 from __future__ import annotations
 
@@ -16,23 +16,36 @@ import click
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
-from gitmesh.app.edits.save_edits import WriteLog, recording_writes
+from gitmesh.app.edits.save_edits import (
+    COMMIT_AND_SYNC,
+    WriteLog,
+    can_publish,
+    file_action,
+    next_step,
+    recording_writes,
+)
 from gitmesh.app.errors import CommandError
-from gitmesh.app.publish.last_edit import is_last_edit, redoing, remember_edit, uncommitted_edit
+from gitmesh.app.log import warn
+from gitmesh.app.publish.last_edit import LastEdit, is_last_edit, redoing, remember_edit, uncommitted_edit
 from gitmesh.app.publish.titles import describe_files
-from gitmesh.app.workspace.checkout import open_settings
+from gitmesh.app.workspace.checkout import Checkout, open_mesh, open_settings
+from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli.options import Command
-from gitmesh.cli.output.commit_hints import INCOMPLETE, PAUSING, PROPOSING, SYNCING, is_proposing
+from gitmesh.cli.output.commit_hints import INCOMPLETE, PAUSING
+from gitmesh.cli.output.given_options import ChangeOptions
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.refusals import exit_refused
+from gitmesh.cli.output.review import DeclinedError, dry_run, enable_review, print_plan, review
+from gitmesh.report.results.edit_result import edit_result_json
+from gitmesh.text.safe import safe
 
 if TYPE_CHECKING:
     from gitmesh.app.publish.base import Base
     from gitmesh.app.publish.publisher import MeshChange
     from gitmesh.app.publish.pull_requests import PushedBranch
 
-_WAIT_MINUTES = 15
+_KEPT = "nothing was pushed; the edit stays in your working tree"
 _NAME = re.compile(r"[\w@.-]{1,80}")
 _INCIDENTAL_OPTIONS = ("repo", "form", "yes")
 _NOUN_GROUPS = ("node", "catalogue")
@@ -46,47 +59,118 @@ class EditCommand(Struct, frozen=True):
     """
 
     command: Command
-    options: dict[str, Any]
+    arguments: dict[str, Any]
     node_file: str
+    options: ChangeOptions
 
     @property
     def form(self) -> str:
-        return str(self.options.get("form", "text"))
+        return self.options.form
 
-    def run(self) -> WriteLog:
+    def start(self) -> None:
+        options = self.options
+        enable_review(self.arguments["repo"])
+        if options.dry_run:
+            # A command that takes `dry_run` has more to show than the plan.
+            with nullcontext() if "dry_run" in self.arguments else dry_run():
+                self._call()
+        elif options.is_pushing:
+            self._run_and_publish()
+        elif options.reviews:
+            self._run_and_offer()
+        else:
+            self._run()
+
+    def _call(self) -> None:
+        """Call the command. If JSON is wanted and it has only text, print that on standard error."""
+        if "form" in self.arguments or self.form != "json":
+            self.command(**self.arguments)
+            return
+        with report_errors_as(self.form), redirect_stdout(sys.stderr):
+            self.command(**self.arguments)
+
+    def _run(self) -> WriteLog:
         with recording_writes() as log:
             try:
-                self.command(**self.options)
+                self._call()
             except BaseException:
-                if log.after and is_proposing():
+                if log.after and (self.options.is_pushing or self.options.reviews):
                     click.echo("nothing was pushed; the changes remain uncommitted", err=True)
                 raise
             finally:
                 remember_edit(log, self._digest(), _commit_title(log))
+        if self.form == "json" and "form" not in self.arguments:
+            after = open_mesh(self.arguments["repo"], quiet=True)
+            actions = [(path, file_action(log.before[path], blob)) for path, blob in log.after.items()]
+            result = edit_result_json(actions, after.resolve()[1], after.files)
+            click.echo(json.dumps({**result, **self.options.extra_json}))
         return log
 
-    def run_and_publish(self, *, sync: bool, pr: bool) -> None:
-        from gitmesh.app.publish.edit_scope import affected_services
-        from gitmesh.app.waiting.after_push import preparing_git_host
+    def _run_and_offer(self) -> None:
+        """Make the edit, show its plan, and publish it if the operator agrees. Otherwise the edit stays."""
+        from gitmesh.app.publish.change_plan import ChangePlan, plan_change
+        from gitmesh.app.publish.commit_check import CommitRefusedError
+        from gitmesh.app.publish.edit_scope import change_to_offer
+        from gitmesh.app.publish.publisher import review_change, reviewing
 
-        meta = click.get_current_context().meta
-        meta.update({PROPOSING: True, SYNCING: sync})
+        clone = OperatorClone(open_settings(self.arguments["repo"]).folder)
+        other_work = _uncommitted_paths(clone) - {self.node_file}
+        log = self._run()
+        title, paths = _commit_title(log), set(log.after)
+        if not paths and other_work and (repeated := self._repeated_edit(clone)):
+            title, paths = repeated.title, set(repeated.after)
+            other_work -= paths
+        if not (paths and self.options.reviews):
+            return
+
+        edited = open_mesh(clone.folder, quiet=True)
+        if (base := _base_for_offer(clone, edited)) is None:
+            print_plan(plan_change(edited.with_files(log.before), log.after))
+            click.echo(next_step(edited, [(path, "added") for path in paths]))
+            return
+        try:
+            with reviewing(review):
+                change = review_change(base, change_to_offer(base, title, paths, other_work))
+        except CommitRefusedError as error:
+            print_plan(ChangePlan(error.checked))
+        except DeclinedError:
+            click.echo(f"{_KEPT}\n{next_step(edited, ())}")
+        else:
+            self.options.sync = not self.options.pr
+            self._finish(base, change, {}, may_undo=False)
+
+    def _repeated_edit(self, clone: OperatorClone) -> LastEdit | None:
+        """Return the uncommitted edit of an earlier run of this command line."""
+        last = uncommitted_edit(clone.folder, self.node_file)
+        return last if last and last.command == self._digest() else None
+
+    def _run_and_publish(self) -> None:
         with report_errors_as(self.form):
-            clone = OperatorClone(open_settings(self.options["repo"]).folder)
-            base, change, document = self._edit(clone, pr=pr)
-            # After the fetch, so that an agent or a hardware key asks once at a time.
-            with preparing_git_host(clone.folder) if sync and not pr else nullcontext():
-                # --pr alone may propose a refused change, which later commits on its branch complete.
-                proposal = self._publish(base, replace(change, must_resolve=sync, pull_request=pr), sync=sync)
+            clone = OperatorClone(open_settings(self.arguments["repo"]).folder)
+            base, change, document = self._edit(clone, pr=self.options.pr)
+        # --pr alone may propose a refused change, which later commits on its branch complete.
+        change = replace(change, must_resolve=bool(self.options.sync), pull_request=self.options.pr)
+        self._finish(base, change, document, may_undo=True)
+
+    def _finish(self, base: Base, change: MeshChange, document: dict[str, Any], *, may_undo: bool) -> None:
+        """Publish the change, wait for it if it is to be deployed, and print the outcome."""
+        from gitmesh.app.publish.edit_scope import affected_services
+
+        clone, meta, was_syncing = base.clone, click.get_current_context().meta, not self.options.pr
+        with report_errors_as(self.form):
+            has_commits = not may_undo and bool(clone.unpushed())
+            proposal = self._publish(base, change, may_undo=may_undo)
+            # The operator may have answered --sync's question with a pull request.
+            sync = bool(self.options.sync) and not (was_syncing and self.options.pr)
             # Imported while the git host deploys.
             from gitmesh.cli.output.published import awaiting_merge
             from gitmesh.cli.output.sync import sync_with_progress
 
             outcome = awaiting_merge(clone, proposal) if proposal else None
             if sync and proposal is None:
-                paused = meta.get(PAUSING, "")
-                names = [paused] if paused else affected_services(clone, change.files)
-                outcome = sync_with_progress(clone.folder, names, _WAIT_MINUTES, paused, judges_change=True)
+                paused, minutes = meta.get(PAUSING, ""), self.options.wait
+                names = [paused] if paused else affected_services(clone, () if has_commits else change.files)
+                outcome = sync_with_progress(clone.folder, names, minutes, paused, judges_change=True)
 
         if self.form == "json":
             synced = {"sync": outcome.document} if sync and outcome else {}
@@ -104,8 +188,7 @@ class EditCommand(Struct, frozen=True):
         from gitmesh.app.publish.edit_scope import check_separable
         from gitmesh.app.publish.publisher import MeshChange, files_on_disk
 
-        last = uncommitted_edit(clone.folder, self.node_file)
-        repeated = last if last and last.command == self._digest() else None
+        repeated = self._repeated_edit(clone)
         if repeated and self.node_file:
             change = MeshChange(repeated.title, files_on_disk(clone.folder, repeated.after))
             return prepare_clone(clone, pull_request=pr), change, {}
@@ -122,11 +205,11 @@ class EditCommand(Struct, frozen=True):
     def _run_capturing_json(self) -> tuple[WriteLog, dict[str, Any]]:
         """Hold back JSON output, so that the outcome becomes part of the same document."""
         if self.form != "json":
-            return self.run(), {}
+            return self._run(), {}
         output = StringIO()
         try:
             with redirect_stdout(output):
-                log = self.run()
+                log = self._run()
         except BaseException:
             click.echo(output.getvalue(), nl=False)
             raise
@@ -136,25 +219,33 @@ class EditCommand(Struct, frozen=True):
             click.echo(output.getvalue(), nl=False)
             sys.exit(0)
 
-    def _publish(self, base: Base, change: MeshChange, *, sync: bool) -> PushedBranch | None:
+    def _publish(self, base: Base, change: MeshChange, *, may_undo: bool) -> PushedBranch | None:
         from gitmesh.app.publish.commit_check import CommitRefusedError
-        from gitmesh.app.publish.publisher import publish
+        from gitmesh.app.publish.publisher import publish, review_change, reviewing
         from gitmesh.app.publish.scratch import CompetingEditError
+        from gitmesh.app.waiting.after_push import preparing_git_host
 
+        sync = self.options.sync
         # A branch may already have the edit, which then still awaits its merge.
         if not (change.files or base.unfinished.paths or (sync and base.clone.unpushed())):
             click.echo("no files changed, so nothing was pushed", err=True)
             return None
         try:
-            proposal = publish(base, change)
+            with reviewing(review):
+                change = review_change(base, change)
+            # After the fetch and the question, so that an agent or a hardware key asks once at a time.
+            with nullcontext() if change.pull_request else preparing_git_host(base.clone.folder):
+                proposal = publish(base, change)
+        except DeclinedError:
+            raise CommandError(_KEPT, COMMIT_AND_SYNC) from None
         except CommitRefusedError as error:
             effect = "nothing was pushed"
-            if self._undo(base.clone, change):
+            if may_undo and self._undo(base.clone, change):
                 option = "--sync" if sync else "--pr"
                 effect = f"the edit was undone; to combine it with other edits, omit {option}"
             exit_refused(error.checked.refusals, error.checked.checkout.files, self.form, effect)
         except CompetingEditError as error:
-            if not self._undo(base.clone, change):
+            if not (may_undo and self._undo(base.clone, change)):
                 raise
             advice = (
                 "your edit was undone; review that change, then run the command again if you still need it"
@@ -175,9 +266,25 @@ class EditCommand(Struct, frozen=True):
 
     def _digest(self) -> str:
         """Identify the command line as 0.4.0 did, so that its uncommitted edit can be repeated."""
-        given = {name: value for name, value in self.options.items() if name not in _INCIDENTAL_OPTIONS}
+        given = {name: value for name, value in self.arguments.items() if name not in _INCIDENTAL_OPTIONS}
         command = " ".join((_command_name().capitalize(), *_named_objects()[:2]))
         return hashlib.sha256(repr((command, sorted(given.items()))).encode()).hexdigest()
+
+
+def _uncommitted_paths(clone: OperatorClone) -> set[str]:
+    """Return none for a new mesh that is not in git yet."""
+    return clone.uncommitted() if git_output(clone.folder, "rev-parse", "--verify", "HEAD") else set()
+
+
+def _base_for_offer(clone: OperatorClone, edited: Checkout) -> Base | None:
+    """Update the clone, or return None if it cannot publish now. An edit must also work offline."""
+    from gitmesh.app.publish.base import prepare_clone
+
+    try:
+        return prepare_clone(clone, with_commits=True) if can_publish(edited) else None
+    except CommandError as error:
+        warn(safe(f"warning: the edit cannot be deployed now: {' '.join(error.message.split())}"))
+        return None
 
 
 def _commit_title(log: WriteLog) -> str:

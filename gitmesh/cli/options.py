@@ -69,15 +69,3 @@ def make_format_option(*forms: str, help_: str = "Output format.") -> Callable[[
 
 
 format_option = make_format_option("text", "json")
-
-
-def wait_option(awaited: str, *, default: int | None = 15, minimum: int = 0) -> Callable[[Command], Command]:
-    """Return the `--wait MINUTES` option. `awaited` completes its help text."""
-    return click.option(
-        "--wait",
-        type=click.IntRange(minimum),
-        default=default,
-        show_default=True,
-        metavar="MINUTES",
-        help=f"Wait up to MINUTES for {awaited}." + " Default: while there is progress." * (default is None),
-    )

@@ -13,6 +13,7 @@ from gitmesh.app.release.request import ReleaseRequest, ReleaseResult
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli.add_output import print_added, print_lines
 from gitmesh.cli.output import sync
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.published import awaiting_merge
 
 _EXIT_WAITING = 75
@@ -61,7 +62,7 @@ def _await_outcome(request: ReleaseRequest, released: ReleaseResult) -> sync.Syn
     service, proposal = request.service, released.pull_request
     # With --pr, an opened pull request is the requested result. A branch without one would go unnoticed.
     is_proposed = released.image and proposal and not proposal.problem
-    waiting_code = 0 if service.pull_request and is_proposed else _EXIT_WAITING
+    waiting_code = 0 if change_options().pr and is_proposed else _EXIT_WAITING
     if added := released.added:
         if added.result == "running":
             return sync.SyncOutput("", {"result": "healthy"}, 0)

@@ -9,9 +9,10 @@ from pathlib import Path
 import click
 
 from gitmesh.app.keys.next_root import RootSigning
-from gitmesh.cli.options import Command, format_option, repo_option
+from gitmesh.cli.change_options import edit_options
+from gitmesh.cli.options import Command
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.trust_root import print_root_change
-from gitmesh.cli.pr_option import pr_option
 from gitmesh.trust.documents import Root
 
 _key_option = click.option(
@@ -21,12 +22,11 @@ _key_option = click.option(
     type=click.Path(path_type=Path, dir_okay=False),
     help="Sign with this root key: an OpenSSH private key or the root.key file from genesis. Repeatable.",
 )
-_yes_option = click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 
 
 def signing_options(command: Command) -> Command:
-    """Add --key, --yes, --pr, --repo and --format to a command."""
-    return _key_option(_yes_option(pr_option(repo_option(format_option(command)))))
+    """Add --key and the options of an editing command."""
+    return _key_option(edit_options()(command))
 
 
 def root_signing(keys: Sequence[Path], yes: bool, form: str) -> RootSigning:
@@ -35,7 +35,7 @@ def root_signing(keys: Sequence[Path], yes: bool, form: str) -> RootSigning:
         return RootSigning(keys)
 
     def confirm(root: Root) -> None:
-        if not yes and sys.stdin.isatty():
+        if not (yes or change_options().dry_run) and sys.stdin.isatty():
             click.confirm(f"sign trust root {root.version} with {len(keys)} key(s)?", abort=True)
 
     return RootSigning(keys, print_root_change, confirm)

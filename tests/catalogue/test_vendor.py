@@ -19,9 +19,9 @@ from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.catalogues import digest, group_vendored_files
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.document import read
-from tests.cli.commands.test_edit_terminal import run_on_terminal
 from tests.cli.commands.test_init import BARE, init
 from tests.cli.small_mesh import commit, git, write_mesh
+from tests.cli.terminal import run_on_terminal
 from tests.real import PROJECT
 
 pytestmark = pytest.mark.integration

@@ -6,12 +6,10 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
-import click
 import jsonschema
 import pytest
 from click.testing import CliRunner
@@ -30,14 +28,6 @@ pytestmark = pytest.mark.integration
 
 SET = "set gitea@athens workers 4"
 GITEA = "assignments/athens/gitea.yaml"
-CREATES_A_MESH = {"start", "init", "demo", "genesis", "enrol", "recover"}
-EDITS_NO_MESH_FILE = {
-    *("status", "list", "overview", "logs", "show", "explain", "graph", "what-if", "check", "plan", "audit"),
-    *("history", "top"),
-    *("approve", "sync", "deploy", "exec", "restart", "doctor", "pull", "boot", "leave", "schema", "help"),
-    *("completion", "forge comment", "image outdated", "backup list", "backup run", "catalogue lint"),
-    *("vault keys", "vault recover", "vault status", "trust key", "trust show", "node list"),
-}
 
 
 @pytest.fixture
@@ -70,20 +60,6 @@ def overtake_next_push(clone: Path, path: str, text: str) -> None:
     write_script(
         clone / ".git/hooks/post-commit", f'rm "$0"; unset GIT_DIR; git -C {teammate} push -q ../origin main'
     )
-
-
-def commands_without_sync(command: click.Command, *path: str) -> Iterator[str]:
-    if isinstance(command, click.Group):
-        context = click.Context(command)
-        for name in command.list_commands(context):
-            if child := command.get_command(context, name):
-                yield from commands_without_sync(child, *path, name)
-    elif not any("--sync" in each.opts for each in command.params):
-        yield " ".join(path)
-
-
-def test_every_editing_command_accepts_sync() -> None:
-    assert set(commands_without_sync(cli)) - CREATES_A_MESH - EDITS_NO_MESH_FILE == set()
 
 
 def test_other_work_is_neither_checked_nor_pushed(clone: Path) -> None:

@@ -3,14 +3,17 @@
 import inspect
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 import click
 
+from gitmesh.cli.change_options import SHARED_HELP
 from gitmesh.cli.main import COMMANDS, cli
 from tools.reference.markdown import heading_link, table
 
 _WIDTH = 88
+_PLAIN_EDIT = "move"
+_SHARED = (*SHARED_HELP, "repo", "form")
 _CODE_OR_ASTERISK = re.compile(r"(`[^`]*`)|\*")
 _PREFORMATTED = "\b\n"
 """Starts a paragraph that Click does not wrap."""
@@ -35,14 +38,18 @@ def blocks() -> Iterator[str]:
             if each.parent is root
         )
         yield table((title, "Purpose"), rows)
+    shared = _option_lines(next(_walk(root, _PLAIN_EDIT)), only=_SHARED)
+    yield "## Shared options"
+    yield "Commands that change the mesh have these. See [their rules](publishing.md#shared-options)."
+    yield "\n".join(shared)
     for title, contexts in groups.items():
         yield f"## {title}"
         for context in contexts:
             yield f"### {context.command_path}"
-            yield from _describe(context)
+            yield from _describe(context, shared)
 
 
-def _describe(context: click.Context) -> Iterator[str]:
+def _describe(context: click.Context, shared: list[str]) -> Iterator[str]:
     """Yield a command's help as paragraphs and a list, which wrap on a phone, unlike Click's columns."""
     command = context.command
     yield f"```text\n{command.get_usage(context)}\n```"
@@ -51,13 +58,23 @@ def _describe(context: click.Context) -> Iterator[str]:
             yield f"```text\n{paragraph.removeprefix(_PREFORMATTED)}\n```"
         else:
             yield _escape(paragraph)
-    records = (each.get_help_record(context) for each in command.params if isinstance(each, click.Option))
-    options = [f"- `{name}`: {_escape(text)}" for name, text in filter(None, records)]
+    options = _option_lines(context)
+    if shared[0] in options:
+        options = [
+            *(each for each in options if each not in shared),
+            "- The [shared options](#shared-options)",
+        ]
     if options:
         yield "Options:"
         yield "\n".join(options)
     if command.epilog:
         yield f"```text\n{command.epilog}\n```"
+
+
+def _option_lines(context: click.Context, only: Collection[str] = ()) -> list[str]:
+    options = (each for each in context.command.params if isinstance(each, click.Option))
+    records = (each.get_help_record(context) for each in options if not only or each.name in only)
+    return [f"- `{name}`: {_escape(text)}" for name, text in filter(None, records)]
 
 
 def _escape(text: str) -> str:

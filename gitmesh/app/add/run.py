@@ -27,6 +27,7 @@ from gitmesh.app.add.unfinished import added_node, adds_only
 from gitmesh.app.add.variables import check_draft, prepare_with_variables, rehearse
 from gitmesh.app.add.wiring import Connection, connections
 from gitmesh.app.edits.assign import AssignOptions, AssignPrompter, replica_warning_notes
+from gitmesh.app.edits.save_edits import changes_between, is_dry_run, stop_if_dry_run
 from gitmesh.app.errors import CommandError
 from gitmesh.app.images.bundled import (
     PinnedFiles,
@@ -39,7 +40,7 @@ from gitmesh.app.nodes.proxy_setup import proxy_instructions
 from gitmesh.app.nodes.site import Site, SiteProbe, first_login, read_secret
 from gitmesh.app.publish.base import Base, prepare_clone
 from gitmesh.app.publish.committed_change import CommittedChange
-from gitmesh.app.publish.publisher import MeshChange, commit_without_push, publish
+from gitmesh.app.publish.publisher import MeshChange, commit_without_push, publish, review_change
 from gitmesh.app.publish.pull_requests import PushedBranch, ensure_pull_request, proposed_changes
 from gitmesh.app.remote.access import Route, require_real_mesh, route_to
 from gitmesh.app.waiting.after_push import preparing_git_host
@@ -170,6 +171,7 @@ def add_service(
     ]
     listener.show_notes(notes)
     change = _confirm_change(request, base, addition, after, node, listener=listener)
+    request = replace(request, pull_request=change.pull_request)
     if image and request.image and request.image.push:
         change = replace(change, files=with_digest(change.files, image.image, request.image.push()))
         after = after.with_files(change.files)
@@ -199,8 +201,14 @@ def select_image_node(request: AddRequest, listener: AddListener, prompter: Assi
     addition = replace(addition, generated=from_image.provisional_files(), command=from_image.command)
     node = require_node(head.mesh, addition.select_node(request.node))
     wishes = replace(request.wishes, places=())  # the image's volumes are not known yet
-    rehearse(replace(addition, wishes=wishes), node.name)
+    stop_before_build(head, rehearse(replace(addition, wishes=wishes), node.name))
     return node
+
+
+def stop_before_build(head: Checkout, draft: Checkout | None) -> None:
+    """End the dry run of a release with its `draft`."""
+    note = "nothing was built, so the image is a placeholder, and its own port, user and volumes are unknown"
+    stop_if_dry_run(head, changes_between(head, draft or head), [note])
 
 
 def addition_of(
@@ -293,8 +301,10 @@ def find_proposed(request: AddRequest, base: Base, head: Checkout) -> AddResult 
 
 def _proposals(request: AddRequest, base: Base, head: Checkout) -> dict[str, CommittedChange]:
     """Return the unmerged additions of the requested service by branch, newest first."""
+    if base.branch != "main" or is_dry_run():  # resuming a proposal may open its pull request
+        return {}
     name, found = request.name, {}
-    for branch, change in (proposed_changes(base.clone) if base.branch == "main" else {}).items():
+    for branch, change in proposed_changes(base.clone).items():
         node = added_node(change, name)
         is_requested = node == request.node or not (request.node or head.assignments_of(name))
         is_missing = f"{name}@{node}" not in head.mesh.assignments
@@ -321,15 +331,17 @@ def _confirm_change(
             plan, paths | base.unfinished.paths, changed_paths(head, tree) - paths
         ):
             raise CommandError("nothing was written")
-    if id_ not in head.mesh.assignments:
-        fsops.write(_unshown_password_marker(request, node), b"", 0o644)
     is_new = id_ not in head.mesh.assignments or bool(base.unfinished.paths)
-    return MeshChange(
+    change = MeshChange(
         f"Add {id_}" if is_new else f"Configure {id_}",
         files={path: after.files.get(path) for path in paths},
         drafts={path: tree.files.get(path) for path in paths},
         pull_request=request.pull_request,
     )
+    change = review_change(base, change)
+    if id_ not in head.mesh.assignments:
+        fsops.write(_unshown_password_marker(request, node), b"", 0o644)
+    return change
 
 
 def _publish(

@@ -12,7 +12,7 @@ from msgspec import Struct
 from gitmesh.app.backup.probe import NO_CREDENTIAL
 from gitmesh.app.backup.storage import AskSecret, check_sftp_path, find_host_key, read_credential
 from gitmesh.app.backup.storage_check import check_storage
-from gitmesh.app.edits.save_edits import edit_errors, exposed_input_warnings
+from gitmesh.app.edits.save_edits import edit_errors, exposed_input_warnings, stop_if_dry_run
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.hand import hand_secret
 from gitmesh.app.log import warn
@@ -123,6 +123,7 @@ def _changed_files(
         raise RefusedError(
             "\n".join([*lines, "nothing was written"]), next((each.command for each in refusal.answers), None)
         )
+    stop_if_dry_run(checkout, changes, ["the storage is untested, because the test writes to it"])
     before, after = mesh.backup, edited.mesh.backup
     assert after is not None
     is_tested = True

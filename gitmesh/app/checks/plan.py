@@ -91,10 +91,21 @@ def plan_checkout(
     base = base or deployed or ("origin/main" if new.commit else default_base_revision(new.folder))
     on_progress("reading base")
     old = replace(open_mesh(new.folder, base, like=new), where=new.where)
+    return compare_checkouts(old, new, on_progress, is_deployed=base == deployed)
+
+
+def compare_checkouts(
+    old: Checkout,
+    new: Checkout,
+    on_progress: Callable[[str], None] = lambda _: None,
+    *,
+    is_deployed: bool = False,
+) -> PlannedChange:
+    """Plan the change from `old`, which may be the deployed commit, to `new`. Raises like `plan_checkout`."""
     on_progress("resolving base")
     # The deployed commit may fail a check from a newer release, and its fix needs a plan too.
-    before = resolve(old.mesh, old.record, validate=False) if base == deployed else old.resolve()[0]
-    counted = old.refused if base == deployed and before.complete else old.resolve()[1]
+    before = resolve(old.mesh, old.record, validate=False) if is_deployed else old.resolve()[0]
+    counted = old.refused if is_deployed and before.complete else old.resolve()[1]
     if {each.code for each in counted} - CANNOT_RUN:
         raise UnresolvedCommitError("base", old, old.resolve()[1])
     # Resolve head with base's allocations, or it could allocate the same port again.

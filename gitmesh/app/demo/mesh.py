@@ -89,6 +89,7 @@ class DemoMesh(Struct, frozen=True):
         self._set_yaml("mesh.yaml", ["origin"], self.origin)
         self._set_yaml("mesh.yaml", ["mailbox"], self.origin)
         self._set_yaml("mesh.yaml", [REQUEST_LOG], True)
+        self._set_yaml("mesh.yaml", ["ask-to-deploy"], True)
         # A node checks its proxy's certificates on this address.
         self._set_yaml("nodes/delphi.yaml", ["address"], "127.0.0.1")
         for name in NODES:

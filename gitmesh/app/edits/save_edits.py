@@ -52,9 +52,27 @@ class WriteLog(Struct):
     up_to_date: set[str] = field(default_factory=set)
     title: str = ""
     """The commit subject, if the command's arguments do not say what changed."""
+    is_dry_run: bool = False
 
 
 _write_log: ContextVar[WriteLog] = ContextVar("write_log")
+
+
+class DryRunError(Exception):
+    """A dry run has reached the point where the command would apply `changes` to `checkout`."""
+
+    def __init__(self, checkout: Checkout, changes: Changes, notes: Sequence[str]) -> None:
+        self.checkout, self.changes, self.notes = checkout, changes, notes
+
+
+def is_dry_run() -> bool:
+    return _write_log.get(WriteLog()).is_dry_run
+
+
+def stop_if_dry_run(checkout: Checkout, changes: Changes, notes: Sequence[str] = ()) -> None:
+    """End a dry run. Writing and publishing call this; so must a command that has an effect before them."""
+    if is_dry_run():
+        raise DryRunError(checkout, changes, notes)
 
 
 class MeshEdit(Struct, frozen=True):
@@ -98,6 +116,7 @@ def save_edit(edit: MeshEdit) -> SavedEdit:
     after = checkout.with_files(effective) if effective else checkout
     notes = [*edit.notes, *_edit_warnings(after, effective)]
     after.require_settings()  # an edit that repairs mesh.yaml is allowed
+    stop_if_dry_run(checkout, effective, edit.notes)
     write_changes(checkout, effective)
     _write_log.get(WriteLog()).up_to_date.update(changes.keys() - effective.keys())
     remaining = _remaining_refusals(checkout, after, set(changes), edit.about)
@@ -140,18 +159,26 @@ def exposed_input_warnings(checkout: Checkout, inputs: Iterable[Path]) -> list[s
     return [safe(f"warning: {', '.join(found)} may contain plaintext secrets: {how}")] if found else []
 
 
-def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
-    """Return the "next:" line after an edit: deploy it, or only commit it if this clone cannot deploy."""
-    folder = after.folder
+def can_publish(checkout: Checkout) -> bool:
+    """Return whether a push from this clone's branch deploys the mesh or opens a pull request."""
+    folder = checkout.folder
     branch = git_output(folder, "branch", "--show-current")
     is_pushed = git_output(folder, "rev-parse", "--verify", f"refs/remotes/origin/{MAIN}")
+    is_deployable = branch == MAIN and is_pushed and "trust/1.root.json" in checkout.files
+    return bool(is_deployable or (branch and reviewed_forge(folder)))
+
+
+def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
+    """Return the "next:" line after an edit: fix or deploy it, or commit it if this clone cannot deploy."""
+    folder = after.folder
     is_elsewhere = not Path.cwd().is_relative_to(folder.resolve())
     start = f"next: cd {shlex.quote(str(folder))} && " if is_elsewhere else "next: "
-    if branch and reviewed_forge(folder):
-        return safe(f"{start}{COMMIT_AND_SYNC}  # opens a pull request if main is protected")
-    if branch == MAIN and is_pushed and "trust/1.root.json" in after.files:
-        return safe(f"{start}{COMMIT_AND_SYNC}")
-    if not branch:
+    if can_publish(after):
+        if after.resolve()[1]:
+            return safe(f"{start}gitmesh check  # the mesh cannot be deployed until its refusals are fixed")
+        note = "  # opens a pull request if main is protected" if reviewed_forge(folder) else ""
+        return safe(f"{start}{COMMIT_AND_SYNC}{note}")
+    if not git_output(folder, "branch", "--show-current"):
         return safe(f"{start}gitmesh check")
     stage = stage_command(after, [path for path, action in actions if action == "added"])
     return safe(f"{start}gitmesh check && {stage} && git commit -m 'Update the mesh'")
@@ -173,10 +200,10 @@ def _deduplicate_pins(checkout: Checkout, path: str, blob: bytes) -> bytes:
 
 def file_actions(checkout: Checkout, changes: Changes) -> list[tuple[str, str]]:
     """Return (path, action) pairs, with actions from `report.results.edit_result.ACTIONS`."""
-    return [(path, _file_action(checkout.files.get(path), blob)) for path, blob in changes.items()]
+    return [(path, file_action(checkout.files.get(path), blob)) for path, blob in changes.items()]
 
 
-def _file_action(before: bytes | None, blob: bytes | None) -> str:
+def file_action(before: bytes | None, blob: bytes | None) -> str:
     if blob is None:
         return "unchanged" if before is None else "removed"
     if before is None:
@@ -190,6 +217,7 @@ def write_changes(checkout: Checkout, changes: Changes) -> None:
     Removals come last, so that no setting is ever missing. Raises OSError, ConcurrentEditError if a file
     changed since it was read, and CommandError if main changed it and this branch is behind.
     """
+    stop_if_dry_run(checkout, changes)
     changes, before = changes_on_branch(checkout, changes), {**checkout.files, **checkout.on_branch}
     with (
         exclusive_lock(checkout.folder, announce_lock_wait),
@@ -216,9 +244,9 @@ def write_changes(checkout: Checkout, changes: Changes) -> None:
 
 
 @contextmanager
-def recording_writes() -> Iterator[WriteLog]:
+def recording_writes(*, is_dry_run: bool = False) -> Iterator[WriteLog]:
     """Yield a log of what `write_changes` changes during the block."""
-    token = _write_log.set(WriteLog())
+    token = _write_log.set(WriteLog(is_dry_run=is_dry_run))
     try:
         yield _write_log.get()
     finally:

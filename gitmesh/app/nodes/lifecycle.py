@@ -257,7 +257,7 @@ def withdraw_pending_vault(checkout: Checkout, name: str) -> list[str]:
     root, notes = cancel_vault_move(checkout, name)
     if root:
         write_changes(checkout, root)
-        notes.append("commit all the changes: git add -A")
+        notes.append("deploy all the changes together: gitmesh sync --commit")
     return notes
 
 

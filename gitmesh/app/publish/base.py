@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from msgspec import Struct
 
+from gitmesh.app.edits.save_edits import is_dry_run
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.publish.committed_change import CommittedChange, Recogniser
@@ -57,6 +58,8 @@ def prepare_clone(
     clone.fetch()
     if marker := git_output(clone.folder, "rev-parse", "--verify", "--quiet", FETCHED_MOVED_REF):
         raise moved_origin_error(clone.folder, marker)
+    if is_dry_run():  # the plan treats a clone that is behind as merged
+        return Base.at_head(clone)
     if branch == "main" and not with_commits:
         return _follow_main(clone, is_own)
 

@@ -7,6 +7,7 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from gitmesh.app.checks.check import CheckedMesh, check_checkout
+from gitmesh.app.checks.mesh_warnings import mesh_warnings
 from gitmesh.app.checks.new_exposures import new_exposures
 from gitmesh.app.checks.plaintext_passwords import warning_line
 from gitmesh.app.edits.save_edits import Changes
@@ -16,7 +17,8 @@ from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.workspace.behind_main import merge_with_deployed
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
-from gitmesh.core.model.refusal import Fix, Refusal, sort_refusals
+from gitmesh.core.model.refusal import Code, Fix, Refusal, sort_refusals
+from gitmesh.text.safe import safe
 
 _WITH_VALUES = ("assignments/", "spreads/", "values/", "modules/")
 _OMIT = Fix(
@@ -39,17 +41,38 @@ class CommitRefusedError(RefusedError):
         self.checked = checked
 
 
-def check_commit(change: CommittedChange, *, must_resolve: bool) -> None:
-    """Check the commit itself, because uncommitted files can both hide and cause refusals."""
+def check_commit(change: CommittedChange, *, must_resolve: bool) -> CheckedMesh | None:
+    """Check the commit itself, because uncommitted files can both hide and cause refusals.
+
+    Return None if it is a proposal that does not resolve.
+    """
     checkout = open_mesh(change.clone.folder, change.commit)
     refuse_credentials(checkout, change.paths, change.parent)  # a commit hook may have changed the files
-    if not must_resolve:
-        return
-    if not change.clone.is_ancestor("origin/main", change.commit):
+    if must_resolve and not change.clone.is_ancestor("origin/main", change.commit):
         checkout = merge_with_deployed(checkout)
     checked = check_checkout(checkout)
-    if checked.refusals:
+    if checked.refusals and must_resolve:
         raise CommitRefusedError(checked)
+    return None if checked.refusals else checked
+
+
+def new_warnings(checked: CheckedMesh) -> list[str]:
+    """Return a line for each warning that origin's main does not have. Unlike a plan, this is quick."""
+    after = checked.checkout
+    found = sort_refusals(mesh_warnings(after, checked.resolution))
+    if not found:
+        return []
+    before = open_mesh(after.folder, "origin/main", like=after)
+    resolution, refusals = before.resolve()
+    known = (
+        set() if refusals else {(each.subject, each.message) for each in mesh_warnings(before, resolution)}
+    )
+    added = (each for each in found if (each.subject, each.message) not in known)
+    return [
+        safe(f"warning: {each.subject}: {each.message} [{each.code}]")
+        for each in added
+        if each.code is not Code.FILE_MISSING
+    ]
 
 
 def check_files(base: Base, files: Changes) -> list[str]:

@@ -8,10 +8,10 @@ from gitmesh.app.checks.git_hints import mesh_files_among
 from gitmesh.app.edits.save_edits import COMMIT_AND_SYNC, WriteLog
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
-from gitmesh.app.publish.base import prepare_clone
+from gitmesh.app.publish.base import Base, prepare_clone
 from gitmesh.app.publish.commit_check import check_files
 from gitmesh.app.publish.last_edit import uncommitted_edit
-from gitmesh.app.publish.publisher import MeshChange, files_on_disk, publish
+from gitmesh.app.publish.publisher import MeshChange, as_edit, files_on_disk, publish
 from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.publish.titles import describe_files, describe_new_images
 from gitmesh.app.workspace.checkout import open_mesh
@@ -34,7 +34,7 @@ _SERVICE_FOLDERS = (
 def check_separable(clone: OperatorClone, log: WriteLog, other_work: set[str]) -> None:
     """Raise CommandError if an edit shares a file with `other_work`, which was uncommitted before it."""
     # If the command named no file, any uncommitted file may be the reason why it had nothing to do.
-    concerned = {*log.after, *log.up_to_date} or _uncommitted_mesh_files(clone)
+    concerned = {*log.after, *log.up_to_date} or uncommitted_mesh_files(clone)
     if shared := sorted(concerned & other_work):
         raise CommandError(
             f"nothing was committed, because there are earlier uncommitted changes in {', '.join(shared)}\n"
@@ -43,26 +43,44 @@ def check_separable(clone: OperatorClone, log: WriteLog, other_work: set[str]) -
         )
 
 
-def publish_all_changes(clone: OperatorClone) -> tuple[list[str], PushedBranch | None]:
+def publish_all_changes(
+    clone: OperatorClone, *, pull_request: bool = False
+) -> tuple[list[str], PushedBranch | None]:
     """Publish uncommitted mesh files and unpushed commits. Return their paths and the pull request."""
-    base = prepare_clone(clone, with_commits=True)
+    base = prepare_clone(clone, with_commits=True, pull_request=pull_request)
+    change = all_changes(base)
+    committed = clone.changed_paths("origin/main...HEAD")
+    for warning in check_files(base, change.files):
+        warn(safe(warning))
+    is_empty = not (change.files or clone.unpushed())
+    proposal = publish(base, change)
+    if is_empty:
+        clone.fast_forward("origin/main")
+    return sorted(committed.union(change.files)), proposal
+
+
+def all_changes(base: Base) -> MeshChange:
+    """Return the change that has all uncommitted mesh files."""
+    clone = base.clone
     last = uncommitted_edit(clone.folder)
-    paths = sorted(_uncommitted_mesh_files(clone).union(last.after if last else ()))
+    paths = sorted(uncommitted_mesh_files(clone).union(last.after if last else ()))
     if last and paths == sorted(last.after):
         title = last.title
-    elif paths:
-        title = _describe_edits(clone, paths)
-    elif clone.unpushed():
-        title = clone.subject(base.commit)
     else:
-        clone.fast_forward("origin/main")
-        return [], None
-    committed = clone.changed_paths("origin/main...HEAD")
-    files = files_on_disk(clone.folder, paths)
-    for warning in check_files(base, files):
-        warn(safe(warning))
-    proposal = publish(base, MeshChange(title, files))
-    return sorted(committed.union(paths)), proposal
+        title = _describe_edits(clone, paths) if paths else clone.subject(base.commit)
+    return MeshChange(title, files_on_disk(clone.folder, paths))
+
+
+def change_to_offer(base: Base, title: str, paths: Collection[str], other_work: set[str]) -> MeshChange:
+    """Return the edit of `paths` alone, unless it shares a file with `other_work` or needs that work."""
+    own = MeshChange(title, files_on_disk(base.clone.folder, paths))
+    if not other_work:
+        return own
+    if other_work.isdisjoint(paths):
+        before, changes = as_edit(base, own)
+        if not before.with_files(changes).resolve()[1]:
+            return own
+    return all_changes(base)
 
 
 def _describe_edits(clone: OperatorClone, paths: Collection[str]) -> str:
@@ -93,7 +111,7 @@ def affected_services(clone: OperatorClone, paths: Collection[str]) -> list[str]
     return sorted({module_of(id_) if module_of(id_) in replicated else id_ for id_ in affected})
 
 
-def _uncommitted_mesh_files(clone: OperatorClone) -> set[str]:
+def uncommitted_mesh_files(clone: OperatorClone) -> set[str]:
     """Return the changed files of the mesh, without untracked strays that may hold secrets."""
     checkout, untracked = open_mesh(clone.folder, quiet=True), unadded_files(clone.folder)
     known = {*checkout.files, *open_tree(clone.folder, "HEAD").files}

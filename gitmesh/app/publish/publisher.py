@@ -7,19 +7,23 @@ failure or Ctrl-C, the operator's files, index and branches are therefore as the
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from pathlib import Path
 
 from msgspec import Struct
 
-from gitmesh.app.edits.save_edits import Changes
+from gitmesh.app.edits.save_edits import Changes, changes_between, is_dry_run, stop_if_dry_run
 from gitmesh.app.errors import CommandError
+from gitmesh.app.log import warn
 from gitmesh.app.publish.base import Base, unrelated_commits_error
-from gitmesh.app.publish.commit_check import CommitRefusedError, check_commit, check_files
+from gitmesh.app.publish.commit_check import CommitRefusedError, check_commit, check_files, new_warnings
 from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.publish.pull_requests import PushedBranch, ensure_pull_request, name_proposal
 from gitmesh.app.publish.scratch import Scratch, temporary_worktree
-from gitmesh.app.workspace.checkout import open_settings
+from gitmesh.app.workspace.behind_main import merge_with_deployed
+from gitmesh.app.workspace.checkout import Checkout, open_mesh, open_settings
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
 from gitmesh.fsops import RootDir
@@ -43,6 +47,13 @@ class MeshChange(Struct, frozen=True):
     """Whether to open a pull request even if main is not protected."""
     label: str = ""
     """Words by which a later command recognises the pull request, unless it is for the operator's branch."""
+    is_reviewed: bool = False
+    """Whether the operator has seen and accepted the plan, with its warnings."""
+
+
+Reviewer = Callable[[Base, MeshChange], MeshChange]
+"""A function that returns a change as the operator wants it published, or raises CommandError."""
+_reviewer: ContextVar[Reviewer] = ContextVar("reviewer")
 
 
 class PushFailedError(CommandError):
@@ -53,13 +64,49 @@ class _ProtectedError(PushFailedError):
     """The branch accepts only pull requests."""
 
 
+@contextmanager
+def reviewing(reviewer: Reviewer) -> Iterator[None]:
+    """Pass every change that the block publishes to `reviewer` first."""
+    token = _reviewer.set(reviewer)
+    try:
+        yield
+    finally:
+        _reviewer.reset(token)
+
+
+def review_change(base: Base, change: MeshChange) -> MeshChange:
+    """End a dry run, or have the change reviewed. Call this before any effect that precedes `publish`."""
+    if is_dry_run():
+        stop_if_dry_run(*as_edit(base, change))
+    reviewer = _reviewer.get(None)
+    if reviewer is None or change.is_reviewed or _is_on_origin(base, change):
+        return change
+    return reviewer(base, change)
+
+
+def as_edit(base: Base, change: MeshChange) -> tuple[Checkout, Changes]:
+    """Return origin's mesh, and what the change and any unpushed commits alter in it."""
+    clone = base.clone
+    require_separable(base, change)
+    check_files(base, change.files)
+    fork = git_output(clone.folder, "merge-base", base.commit, "origin/main")
+    before = open_mesh(clone.folder, fork or base.commit)
+    after = open_mesh(clone.folder, base.commit, like=before).with_files(change.files)
+    before, after = merge_with_deployed(before), merge_with_deployed(after)
+    return before, changes_between(before, after)
+
+
+def _is_on_origin(base: Base, change: MeshChange) -> bool:
+    return not change.files and base.clone.is_ancestor(base.commit, "origin/main")
+
+
 def publish(base: Base, change: MeshChange) -> PushedBranch | None:
     """Commit and push a change. Return its pull request, or None if origin's main has the change.
 
     Raises `CommitRefusedError`, `CompetingEditError`, `PushFailedError` and `CommandError`.
     """
-    clone = base.clone
-    if not change.files and clone.is_ancestor(base.commit, "origin/main"):
+    clone, change = base.clone, review_change(base, change)
+    if _is_on_origin(base, change):
         return None
     require_separable(base, change)
     check_files(base, change.files)
@@ -146,7 +193,7 @@ def _push_with_retries(base: Base, scratch: Scratch, change: MeshChange) -> tupl
     is_direct = base.branch == "main" and not change.pull_request
     approved = approved_commit(clone.folder, deploy_branch)
     skips_fetch = is_direct and approved == base.start and clone.is_ancestor(upstream, base.start)
-    attempts_left = _PUSH_ATTEMPTS
+    attempts_left, has_warned = _PUSH_ATTEMPTS, change.is_reviewed
     while True:
         attempts_left -= 1
         if not skips_fetch:
@@ -155,7 +202,12 @@ def _push_with_retries(base: Base, scratch: Scratch, change: MeshChange) -> tupl
             scratch.follow(seen)
         commit = scratch.head
         try:
-            check_commit(CommittedChange(clone, scratch.start, commit), must_resolve=change.must_resolve)
+            checked = check_commit(
+                CommittedChange(clone, scratch.start, commit), must_resolve=change.must_resolve
+            )
+            for line in () if has_warned or checked is None else new_warnings(checked):
+                warn(line)
+            has_warned = True
             return _push_or_propose(base, commit, change)
         except CommitRefusedError:
             # A later deployment of the same commit may have confirmed the end of a move.

@@ -67,7 +67,8 @@ class Scratch(Struct):
         failed = "`git commit` failed in a temporary worktree, which has only committed and ignored files"
         parent = self.head
         with lending_ignored_files(self.clone.folder, self.worktree.folder) as ignored:
-            self.worktree.git(*settings, "commit", "--quiet", f"--message={title}", failed=failed)
+            retry = "gitmesh check  # then fix what git or its hook reports above, and run the command again"
+            self.worktree.git(*settings, "commit", "--quiet", f"--message={title}", failed=failed, fix=retry)
         if added := sorted(ignored & self.worktree.changed_paths(parent, "HEAD")):
             message = f"a commit hook added {added[0]}, which git ignores in this clone; nothing was pushed"
             raise CommandError(message, shlex.join(["git", "check-ignore", "--verbose", added[0]]))

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from gitmesh.app.add.draft import changed_paths
 from gitmesh.app.add.image_request import ImageOptions
 from gitmesh.app.add.image_revision import ExistingModule
-from gitmesh.app.add.run import AddListener, addition_of, with_module_files
+from gitmesh.app.add.run import AddListener, addition_of, stop_before_build, with_module_files
 from gitmesh.app.add.variables import prepare_with_variables, rehearse
 from gitmesh.app.edits.assign import assignable_module
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
@@ -30,6 +30,12 @@ _PROVISIONAL_DIGEST = f"sha256:{'1' * 64}"
 def configured_container(lines: Sequence[ImageLine]) -> str | None:
     """Return the container to which the options apply, and whose mounts are compared with the image."""
     return next((line.keys[1] for line in lines if line.keys[0] == "containers"), None)
+
+
+def with_provisional_image(checkout: Checkout, lines: Sequence[ImageLine]) -> Checkout:
+    """Return the mesh with a placeholder for the image that is not built yet."""
+    updates = [ImageUpdate(line, line.tag, _PROVISIONAL_DIGEST) for line in lines]
+    return checkout.with_files(updated_definitions(checkout, ImageLookups(updates)))
 
 
 def replaced_secret_warning(before: Checkout, after: Checkout) -> str | None:
@@ -72,13 +78,12 @@ class ReleaseOptions(Struct, frozen=True):
 
     def check_assignment(self, head: Checkout, tree: Checkout, lines: Sequence[ImageLine], node: str) -> None:
         """Check the first service of an existing module, whose image may have no digest yet."""
-        unpinned = [ImageUpdate(line, line.tag, _PROVISIONAL_DIGEST) for line in lines if not line.digest]
-        tree = tree.with_files(updated_definitions(tree, ImageLookups(unpinned)))
+        tree = with_provisional_image(tree, [line for line in lines if not line.digest])
         assignable_module(tree, self.request.module)
         tree = tree.with_files(self.module_files(tree, lines, None))
         service = self.request.service
         addition = addition_of(service, head, tree, self.listener, self.request.prompter)
-        rehearse(addition, node)
+        stop_before_build(head, rehearse(addition, node))
 
     def apply(
         self,

@@ -13,9 +13,16 @@ from msgspec.structs import replace
 from gitmesh.app.add.draft import changed_paths
 from gitmesh.app.add.image_request import NONE, ImageOptions, ImageRequest
 from gitmesh.app.add.image_settings import check_options, decide_settings
-from gitmesh.app.add.run import AddListener, AddResult, add_service, find_proposed, select_image_node
+from gitmesh.app.add.run import (
+    AddListener,
+    AddResult,
+    add_service,
+    find_proposed,
+    select_image_node,
+    stop_before_build,
+)
 from gitmesh.app.edits.assign import AssignOptions
-from gitmesh.app.edits.save_edits import write_changes
+from gitmesh.app.edits.save_edits import is_dry_run, write_changes
 from gitmesh.app.errors import CommandError, UsageError, install_command
 from gitmesh.app.images.bundled import update_notes
 from gitmesh.app.images.registry_logins import with_logins
@@ -24,9 +31,14 @@ from gitmesh.app.log import warn
 from gitmesh.app.nodes.site import Site
 from gitmesh.app.publish.base import Base, prepare_clone
 from gitmesh.app.publish.commit_check import refuse_credentials
-from gitmesh.app.publish.publisher import MeshChange, publish, require_separable
+from gitmesh.app.publish.publisher import MeshChange, publish, require_separable, review_change
 from gitmesh.app.publish.pull_requests import PushedBranch
-from gitmesh.app.release.configure import ReleaseOptions, configured_container, replaced_secret_warning
+from gitmesh.app.release.configure import (
+    ReleaseOptions,
+    configured_container,
+    replaced_secret_warning,
+    with_provisional_image,
+)
 from gitmesh.app.release.engine import BuildEngine, BuiltImage, PushDeniedError, find_engine
 from gitmesh.app.release.intent import ReleaseAction, decide_first_release, decide_update
 from gitmesh.app.release.private_files import holds_credentials, private_file_warning, refuse_secret_files
@@ -66,7 +78,8 @@ def release_source(request: ReleaseRequest, listener: AddListener) -> ReleaseRes
     check_options(request.image_options)
     engine = find_engine(request.engine)
     base, head = _update_clone(clone, request)
-    remember_mesh(request.source, service.name, service.folder)
+    if not is_dry_run():
+        remember_mesh(request.source, service.name, service.folder)
     intent = decide_update(request, head) or decide_first_release(
         _with_options_digest(request), head, open_for_images(clone.folder)
     )
@@ -145,6 +158,10 @@ class _Release(Struct, frozen=True):
         drafted = self._options.apply(head, services, lines, None)
         edited |= changed_paths(head, drafted)
         require_separable(base, MeshChange("", {path: head.files.get(path) for path in edited}))
+        if is_dry_run():
+            stop_before_build(
+                head, with_provisional_image(drafted, self._lines(drafted, pin_owners(head, services)))
+            )
         upload = _Upload.to(lines[0].repository, self.engine, head)
         upload.require_lookups()
         for line in refuse_credentials(drafted, changed_paths(head, drafted), base.commit):
@@ -168,7 +185,8 @@ class _Release(Struct, frozen=True):
         title = f"Release {request.service.name} {tag}"
         label = ReleaseLabel.of(ids, lines, request.source, has_options=bool(changed_paths(head, after)))
         change = MeshChange(title, changes, pull_request=request.service.pull_request, label=str(label))
-        with nullcontext() if request.service.pull_request else preparing_git_host(self.clone.folder):
+        change = review_change(base, change)
+        with nullcontext() if change.pull_request else preparing_git_host(self.clone.folder):
             proposal = publish(base, change)
         if changes and not proposal:
             self.listener.pushed(title)

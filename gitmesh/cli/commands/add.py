@@ -22,17 +22,17 @@ from gitmesh.cli import completers
 from gitmesh.cli.add_output import TerminalAddListener, print_added, print_lines
 from gitmesh.cli.alert_prompts import TerminalAlertPrompter
 from gitmesh.cli.assign_options import TerminalPrompter, assign_options
+from gitmesh.cli.change_options import operation_options
 from gitmesh.cli.image_options import (
     TerminalImagePrompter,
     image_options,
     pop_image_options,
     variable_file_option,
 )
-from gitmesh.cli.options import format_option, repo_option, wait_option
+from gitmesh.cli.options import repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.screen import stdout_screen
-from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.cli.secret_option import read_secret_options, secret_option
 
 
@@ -51,16 +51,16 @@ from gitmesh.cli.secret_option import read_secret_options, secret_option
 @assign_options
 @secret_option
 @variable_file_option
-@click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
-@wait_option("the service to respond")
 @click.option("--on", metavar="HOST", help="SSH address of the vault node, for reading the initial password.")
 @click.option(
     "--no-password", is_flag=True, help="Do not print the initial password. Use this if the output is logged."
 )
-@implied_sync_option
-@click.option("--pr", is_flag=True, help="Open a pull request even if main is not protected.")
+@operation_options(
+    "the service to respond",
+    helps={"yes": "Commit and push without asking."},
+    refuses={"--no-sync": "`add` deploys the service; to only edit the files, use `gitmesh assign`"},
+)
 @repo_option
-@format_option
 def add(
     name: str | None,
     node: str | None,

@@ -13,11 +13,10 @@ from gitmesh.app.workspace.arguments import assignment_target
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
 from gitmesh.cli.assign_options import TerminalPrompter, assign_options
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
-from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh assign gitea@athens --use smtp --set web.name=git.example.org")
@@ -36,9 +35,7 @@ from gitmesh.cli.pr_option import pr_option
     metavar="REQUIREMENT",
     help="Confirm that this requirement's data is in its new location. This option copies nothing.",
 )
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def assign(module: str, node: str | None, repo: Path | None, form: str, **options: Any) -> None:
     """Assign a module to a node, or edit the assignment.
 

@@ -13,12 +13,13 @@ import click
 
 from gitmesh.app.errors import CommandError
 from gitmesh.cli import completers
+from gitmesh.cli.change_options import operation_options
 from gitmesh.cli.node_options import hidden_root_option, on_option
 from gitmesh.cli.options import credentials_option, format_option, repo_option
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.prompts import is_interactive
-from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.text.safe import safe
 
 _name_argument = click.argument("name", required=False, shell_complete=completers.assignments_and_modules)
@@ -62,17 +63,8 @@ def backup() -> None:
 @s3_lookup_option
 @click.option("--schedule", metavar="WHEN", help="When to back up, such as 'every 6h'. Default: 02:00.")
 @click.option("--append-only", is_flag=True, help="The storage refuses deletions, so keep every point.")
-@click.option(
-    "--wait",
-    type=click.IntRange(0),
-    default=60,
-    show_default=True,
-    metavar="MINUTES",
-    help="Wait this long for the first backups.",
-)
-@implied_sync_option
+@operation_options("the first backups", wait=60)
 @repo_option
-@format_option
 def enable(
     url: str,
     storage_key: Path | None,
@@ -113,7 +105,8 @@ def enable(
         folder, settings = open_mesh(repo).folder, {key: each for key, each in given.items() if each}
         require_real_mesh(folder, "backup enable")
         url = read_storage_url(url)
-        confirm = partial(click.confirm, err=True) if is_interactive() else None
+        asks = is_interactive() and not (change_options().yes or change_options().reviews)
+        confirm = partial(click.confirm, err=True) if asks else None
         request = EnableRequest(
             folder=folder, url=url, key_file=storage_key, settings=settings, confirm=confirm
         )

@@ -26,15 +26,15 @@ from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.catalogue.lint import Exemption, LintResult
 from gitmesh.cli import completers
-from gitmesh.cli.options import make_format_option, repo_option, verbose_option
+from gitmesh.cli.change_options import edit_options
+from gitmesh.cli.options import make_format_option, verbose_option
 from gitmesh.cli.output.commit_hints import is_proposing, print_commit_hint
 from gitmesh.cli.output.edits import save_and_print
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import command_progress, progress_line
-from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.refusals import exit_refused, refusals_text
 from gitmesh.cli.output.terminal import supports_colour
-from gitmesh.cli.pr_option import pr_option
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At, Refusal
@@ -48,11 +48,11 @@ from gitmesh.text.wording import pluralize
 if TYPE_CHECKING:
     from gitmesh.app.provisioner_trial.run import TrialStep
 
-_yes_option = click.option(
-    "--yes", "-y", is_flag=True, help="Do not ask for confirmation. Required without a terminal."
-)
 _form_option = make_format_option(
     "text", "json", "markdown", help_="Output format. Use markdown for a pull request."
+)
+_reviewed_edit_options = edit_options(
+    helps={"yes": "Do not ask for confirmation. Required without a terminal."}, form=_form_option
 )
 
 
@@ -199,11 +199,8 @@ def _exemption_line(counted: Exemption, files: Mapping[str, bytes]) -> str:
 @catalogue.command(epilog="Example: gitmesh catalogue vendor shop https://git.example.org/shop.git@v1.4")
 @click.argument("name")
 @click.argument("remote", metavar="REMOTE[@COMMIT]")
-@_yes_option
-@_form_option
-@pr_option
-@repo_option
-def vendor(name: str, remote: str, yes: bool, form: str, repo: Path | None) -> None:
+@_reviewed_edit_options
+def vendor(name: str, remote: str, form: str, repo: Path | None) -> None:
     """Copy a catalogue from another git repository.
 
     Copies its modules, contracts and seats into catalogue/NAME/, after showing the changes and asking for
@@ -213,7 +210,7 @@ def vendor(name: str, remote: str, yes: bool, form: str, repo: Path | None) -> N
     """
     with report_errors_as(form):
         checkout = open_to_edit(repo)
-        _review_and_write(checkout, lambda: prepare_vendor(checkout, name, remote), yes, form)
+        _review_and_write(checkout, lambda: prepare_vendor(checkout, name, remote), form)
 
 
 @catalogue.command(epilog="Example: gitmesh catalogue update gitea")
@@ -223,24 +220,20 @@ def vendor(name: str, remote: str, yes: bool, form: str, repo: Path | None) -> N
 @click.option(
     "--bundled", is_flag=True, help="Update bundled definitions, even if the mesh has a vendored catalogue."
 )
-@_yes_option
-@_form_option
-@pr_option
 @verbose_option
-@repo_option
+@_reviewed_edit_options
 def update(
     name: str | None,
     commit: str | None,
     pinned: bool,
     bundled: bool,
-    yes: bool,
     verbose: bool,
     form: str,
     repo: Path | None,
 ) -> None:
     """Update bundled modules or a vendored catalogue.
 
-    Shows the changes and the plan, and asks for confirmation. Nothing is committed. Changes to bundled
+    Shows the changes and the plan, and asks for confirmation.  Changes to bundled
     definitions are summarised; --verbose shows their diff.
 
     If NAME is a module or contract that came with gitmesh, this release's version is merged into it. Your
@@ -267,18 +260,14 @@ def update(
         if bundled and (commit or pinned):
             raise UsageError("--commit and --pinned apply only to vendored catalogues")
         if bundled or (not (commit or pinned) and selects_bundled(checkout, name)):
-            _review_and_write(checkout, prepare_bundled, yes, form, summarise=not verbose)
+            _review_and_write(checkout, prepare_bundled, form, summarise=not verbose)
         else:
-            _review_and_write(
-                checkout, lambda: prepare_update(checkout, name, commit, pinned=pinned), yes, form
-            )
+            _review_and_write(checkout, lambda: prepare_update(checkout, name, commit, pinned=pinned), form)
 
 
 @catalogue.command(epilog="Example: gitmesh catalogue remove shop")
 @click.argument("name")
-@make_format_option("text", "json")
-@pr_option
-@repo_option
+@edit_options()
 def remove(name: str, form: str, repo: Path | None) -> None:
     """Remove a vendored catalogue and its pin.
 
@@ -292,7 +281,6 @@ def remove(name: str, form: str, repo: Path | None) -> None:
 def _review_and_write(
     checkout: Checkout,
     prepare: Callable[[], CatalogueChange],
-    yes: bool,
     form: str,
     *,
     summarise: bool = False,
@@ -309,8 +297,9 @@ def _review_and_write(
         if is_proposing():
             change = with_pushed_plan(checkout, change)
         if form == "text":
-            _print_preview(change.summary, change.refusals, summarise=summarise)
-        _confirm_write(change.summary, yes, form)
+            shown = replace(change.summary, planned=None) if change_options().plans_later else change.summary
+            _print_preview(shown, change.refusals, summarise=summarise)
+        _confirm_write(change.summary)
         write_changes(checkout, change.changes)
     summary = replace(change.summary, notes=superseded_image_notes(change.after, change.after.mesh.modules))
     _print_result(change.after, summary, change.refusals, len(change.changes), form)
@@ -320,20 +309,20 @@ def _review_and_write(
 
 def _print_preview(summary: VendorResult, refusals: Sequence[Refusal], *, summarise: bool) -> None:
     click.echo(vendor_result.as_summary(summary) if summarise else as_text(summary), nl=False)
-    if summary.planned is None:
+    if summary.planned is None and not change_options().plans_later:
         click.echo(
             "no plan, because the mesh is refused "
             f"{'with this change:' if refusals else 'already; run gitmesh check'}"
         )
-    for each in refusals:
+    for each in () if change_options().plans_later else refusals:
         click.echo(safe(f"  {each.at.file}: {each.message}"))
 
 
-def _confirm_write(summary: VendorResult, yes: bool, form: str) -> None:
+def _confirm_write(summary: VendorResult) -> None:
     """Ask for confirmation unless --yes was passed. Raises UsageError if prompting is impossible."""
-    if yes:
+    if not change_options().needs_confirmation():
         return
-    if form != "text" or not is_interactive():
+    if not change_options().can_ask:
         raise UsageError(
             "cannot ask for confirmation, so nothing was written\npass --yes to accept the changes"
         )
@@ -360,7 +349,7 @@ def _print_result(
             for note in summary.notes:
                 click.echo(safe(note))
             click.echo("to compare all images with their registries: gitmesh image outdated")
-            if refusals:
+            if refusals and not change_options().reviews:
                 click.echo("\nstill to fix:\n")
                 click.echo(refusals_text(refusals, after.files), nl=False)
             if written:

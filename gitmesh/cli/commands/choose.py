@@ -9,10 +9,9 @@ import click
 from gitmesh.app.edits.assignment_edits import choose_default_provider
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh choose postgres-database postgres@sparta")
@@ -24,9 +23,7 @@ from gitmesh.cli.pr_option import pr_option
     shell_complete=completers.labels,
     help="Choose only for consumers on nodes with this label.",
 )
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def choose(contract: str, provider: str, label: str | None, repo: Path | None, form: str) -> None:
     """Set the default provider for a contract.
 

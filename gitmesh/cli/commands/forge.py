@@ -7,12 +7,14 @@ import sys
 from pathlib import Path
 
 import click
+from msgspec.structs import replace
 
+from gitmesh.cli.change_options import operation_options
 from gitmesh.cli.commands.forge_feedback import comment, token
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.options import repo_option
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import command_progress
-from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.text.safe import safe
 
 _EXAMPLE = "Example: gitmesh forge setup https://github.com/acme/mesh"
@@ -38,17 +40,14 @@ def forge() -> None:
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
     help="Add this public key to your account, if you cannot use git over SSH there yet.",
 )
-@click.option("--dry-run", is_flag=True, help="Only list the changes, including settings that have drifted.")
-@click.option(
-    "--wait",
-    type=click.IntRange(0),
-    default=6,
-    metavar="MINUTES",
-    help="Wait up to MINUTES for the nodes to reach the forge, and again for them to switch. Default: 6.",
+@operation_options(
+    "the nodes to reach the forge, and again for them to switch",
+    wait=6,
+    helps={"dry_run": "Only list the changes, including settings that have drifted."},
+    refuses={"--pr": "the setup itself opens a pull request if main is already protected"},
+    is_staged=True,
 )
-@implied_sync_option
 @repo_option
-@format_option
 def setup(
     url: str | None,
     move: bool,
@@ -87,6 +86,11 @@ def setup(
         wait_seconds=60 * wait,
     )
     with report_errors_as(form):
+        if (
+            change_options().reviews
+            and set_up_forge(repo, replace(options, dry_run=True), show, command_progress().update).changes
+        ):
+            click.confirm("Make these changes?", abort=True)
         result = set_up_forge(repo, options, show, command_progress().update)
     if form == "json":
         settings = {

@@ -9,9 +9,8 @@ from typing import TextIO
 import click
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(
@@ -20,9 +19,7 @@ from gitmesh.cli.pr_option import pr_option
     epilog="Example: gitmesh forge token --pr",
 )
 @click.option("--remove", is_flag=True, help="Remove the token and stop posting.")
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def token(remove: bool, repo: Path | None, form: str) -> None:
     """Let the controller post deployment statuses.
 

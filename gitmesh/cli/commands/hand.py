@@ -8,10 +8,9 @@ import click
 
 from gitmesh.app.errors import UsageError
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import read_secret_input
-from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(
@@ -39,9 +38,7 @@ from gitmesh.cli.pr_option import pr_option
     default=None,
     help="Let every environment read a secret that is already supplied. Reads no value.",
 )
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def hand(
     name: str,
     file: Path | None,

@@ -30,15 +30,16 @@ from gitmesh.app.publish.titles import describe_new_images
 from gitmesh.app.workspace.behind_main import as_pushed
 from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
 from gitmesh.cli import completers
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.commit_hints import INCOMPLETE, is_proposing, is_syncing, print_commit_hint
 from gitmesh.cli.output.edits import save_and_print
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.cli.output.terminal import print_error
-from gitmesh.cli.pr_option import pr_option
 from gitmesh.core.model.image_check import ImageVerdict
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.wording import first_and_more
@@ -64,9 +65,7 @@ def image() -> None:
 
 @image.command(epilog="Example: gitmesh image pin")
 @_modules
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def pin(modules: tuple[str, ...], repo: Path | None, form: str) -> None:
     """Pin images to the current digest of their tag.
 
@@ -95,9 +94,7 @@ def outdated(modules: tuple[str, ...], repo: Path | None, form: str) -> None:
 @image.command(epilog="Example: gitmesh image update postgres --major")
 @_modules
 @click.option("--major", is_flag=True, help="Also update to newer major or unsupported versions.")
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def update(modules: tuple[str, ...], major: bool, repo: Path | None, form: str) -> None:
     """Update image tags and digests, and show the plan.
 
@@ -128,9 +125,7 @@ def update(modules: tuple[str, ...], major: bool, repo: Path | None, form: str) 
     multiple=True,
     help="Change only this container or job. Can be repeated.",
 )
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def set_tag(
     module: str,
     tag: str | None,
@@ -203,7 +198,13 @@ def _report_lookups(
         if form != "json":
             _print_lookups(found, modules, writes=writes)
             is_risky = any(each.risks and each.changes for each in found.updates)
-            if is_update and changes and is_risky and is_interactive():
+            if (
+                is_update
+                and changes
+                and is_risky
+                and change_options().needs_confirmation()
+                and is_interactive()
+            ):
                 click.confirm("Update anyway?", abort=True)
         after = before.with_files(changes)
         reach = image_reach(after, found.updates if shows_reach else ())
@@ -223,7 +224,8 @@ def _report_lookups(
         for path in changes:
             click.echo(f"wrote {path}")
         if changes:
-            click.echo(f"\n{_render_outcome(before, after)}", nl=False)
+            if not change_options().plans_later:
+                click.echo(f"\n{_render_outcome(before, after)}", nl=False)
             print_commit_hint(next_step(after, ()))
         else:
             report_unreadable_files(after)

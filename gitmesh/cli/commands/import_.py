@@ -10,14 +10,15 @@ import click
 from gitmesh.app.compose_import.result import NothingImportedError
 from gitmesh.app.compose_import.run import import_compose
 from gitmesh.app.errors import UsageError
+from gitmesh.app.publish.change_plan import plan_change
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.output.commit_hints import is_proposing
 from gitmesh.cli.output.import_result import print_failure, print_json, print_text
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import command_progress, progress_line
-from gitmesh.cli.pr_option import pr_option
+from gitmesh.cli.output.review import print_plan
 from gitmesh.composefile.common.ledger import Disposition
 
 
@@ -33,11 +34,12 @@ def import_() -> None:
 @click.option(
     "--profile", "profiles", multiple=True, help="Also import the services in this Compose profile."
 )
-@click.option("--dry-run", is_flag=True, help="Show the module, and write nothing.")
-@click.option("--yes", "-y", is_flag=True, help="Apply changes in the Compose files to an existing module.")
-@pr_option
-@repo_option
-@format_option
+@edit_options(
+    helps={
+        "dry_run": "Show the module and the plan, and write nothing.",
+        "yes": "Apply changes in the Compose files to an existing module.",
+    }
+)
 def compose(
     files: tuple[Path, ...],
     name: str | None,
@@ -62,7 +64,7 @@ def compose(
     and so are settings that were removed from the Compose files.
     """
     with report_errors_as(form):
-        if is_proposing() and not (yes or dry_run):
+        if is_proposing() and not yes:
             raise UsageError(
                 "this would push any unrecognised secrets in plain text\n"
                 "review the module with --dry-run, then pass --yes"
@@ -87,5 +89,7 @@ def compose(
             print_json(result)
         else:
             print_text(result)
+            if dry_run:
+                print_plan(plan_change(result.checkout, result.changes))
     if result.needs_confirmation or result.ledger.with_outcome(Disposition.LEFT):
         sys.exit(1)

@@ -9,18 +9,15 @@ import click
 from gitmesh.app.edits.move import move_or_rename
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh move gitea delphi")
 @click.argument("assignment", metavar="NAME[@NODE]", shell_complete=completers.assignments_and_modules)
 @click.argument("to", metavar="NODE|NEW-NAME", shell_complete=completers.nodes)
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def move(assignment: str, to: str, repo: Path | None, form: str) -> None:
     """Move a service to another node, or rename a module.
 

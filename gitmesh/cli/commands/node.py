@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import sys
-from functools import partial
 from pathlib import Path
 
 import click
+from msgspec import to_builtins
 
-from gitmesh.app.edits.save_edits import next_step
+from gitmesh.app.edits.save_edits import next_step, stop_if_dry_run
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.accept_node import accept_keys, fetch_enrolment, verify_enrolment
 from gitmesh.app.keys.deploy_keys import deployed_controller, update_node_keys, uses_deploy_keys
@@ -39,24 +39,26 @@ from gitmesh.app.workspace.local_git import is_in_sync_with_origin, stage_with_r
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli import completers
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.commands.node_adopt import adopt_node
 from gitmesh.cli.commands.node_list import list_nodes
 from gitmesh.cli.commands.node_remove import remove_node
 from gitmesh.cli.commands.node_rename import rename_node
 from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import on_option, root_option
-from gitmesh.cli.options import credentials_option, format_option, repo_option, shell_commands_option
+from gitmesh.cli.options import credentials_option, shell_commands_option
 from gitmesh.cli.output.commit_hints import PAUSING, is_proposing, print_commit_hint
 from gitmesh.cli.output.edits import print_staged, save_and_print
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.node_setup import offer_ufw_rules, print_enrolment, print_step
 from gitmesh.cli.output.prompts import is_interactive
-from gitmesh.cli.pr_option import pr_option
 from gitmesh.text.safe import safe
 from gitmesh.trust.enrolment import LIMIT, enrolment_from_line
 from gitmesh.trust.enrolment import fingerprint as fingerprint_of
 
-_enrolment_pr_option = partial(pr_option, enrols="nodes/{name}.yaml")
+_NODE_FILE = "nodes/{name}.yaml"
+_DRY_ENROLMENT = "the node's keys are missing from this plan, because the machine generates them"
 _token_file_option = click.option(
     "--token-file",
     type=click.Path(path_type=Path, dir_okay=False),
@@ -88,9 +90,7 @@ def node() -> None:
 @_enrol_on_option
 @shell_commands_option
 @_token_file_option
-@click.option("--yes", "-y", is_flag=True, help="With --on, add ufw rules, commit and push without asking.")
-@_enrolment_pr_option
-@repo_option
+@edit_options(enrols=_NODE_FILE, helps={"yes": "With --on, add ufw rules, commit and push without asking."})
 def add(
     name: str,
     address: str | None,
@@ -123,6 +123,8 @@ def add(
     existing = checkout.mesh.nodes.get(name)
     if existing is not None and existing.keys is not None:
         has_settings = address or public or ports or labels
+        if host is not None:
+            change_options().refuse({"--dry-run": f"{name} is already a node, so this only installs gitmesh"})
         if host is None or has_settings or not upgrade_node(checkout, name, host, print_step):
             raise CommandError(f"`{name}` already has keys", f"gitmesh node replace {name}")
         click.echo(f"{name} is already a node and now has this version of gitmesh")
@@ -130,13 +132,21 @@ def add(
     file = draft_node_file(
         checkout, name, host=host, address=address, public=public, ports=ports, labels=labels
     )
+    stop_if_dry_run(checkout, {file.path: file.blob}, [_DRY_ENROLMENT])
     if host is None:
         _issue_and_print_token(checkout, file, token_file)
         return
     _enrol_machine(checkout, file, host, yes=yes)
     _update_forge(checkout, name)
-    if not is_proposing():
+    options = change_options()
+    if options.sync is None and not (options.pr or options.reviews):
         _offer_push(checkout, file, yes=yes)
+    else:
+        _print_next_step(checkout, file)
+
+
+def _print_next_step(checkout: Checkout, file: NodeFile) -> None:
+    print_commit_hint(next_step(open_mesh(checkout.folder, quiet=True), [(file.path, "added")]))
 
 
 def _enrol_machine(checkout: Checkout, file: NodeFile, host: str, *, yes: bool) -> None:
@@ -158,8 +168,13 @@ def _check_token_options(host: str | None, token_file: Path | None) -> None:
 
 def _issue_and_print_token(checkout: Checkout, file: NodeFile, token_file: Path | None) -> None:
     issued = issue_token(checkout, file, token_file)
+    options = change_options()
+    options.reviews = False  # the change is incomplete until `node accept`
+    options.extra_json["command"] = issued.command
     # The token is not stored. It is alone on standard output so that it can be piped to the machine.
-    if token_file is None:
+    if token_file is None and options.form == "json":
+        options.extra_json["token"] = issued.token.text.text()
+    elif token_file is None:
         click.echo(issued.token.text.text())
     to_stderr = token_file is None
     click.echo(f"wrote {file.path}; commit it after `gitmesh node accept`", err=to_stderr)
@@ -189,12 +204,13 @@ def _offer_push(checkout: Checkout, file: NodeFile, *, yes: bool) -> None:
     clone = OperatorClone(checkout.folder)
     has_forge = reviewed_forge(clone.folder) is not None
     if not _may_publish(clone.folder, "Open a pull request?" if has_forge else "Commit and push?", yes=yes):
-        click.echo(next_step(checkout, [(file.path, "added")]))
+        _print_next_step(checkout, file)
         return
     # The machine is already enrolled, so a refusal elsewhere in the mesh must not hold back its keys.
     files = files_on_disk(clone.folder, [file.path])
     change = MeshChange(f"Add the node {file.name}", files, must_resolve=False, pull_request=has_forge)
     proposal = publish(prepare_clone(clone), change)
+    change_options().extra_json["pull_request"] = to_builtins(proposal)
     result = proposal.describe() if proposal else f"next: gitmesh add MODULE --node {file.name}"
     click.echo("\n".join(map(safe, result.splitlines())))
 
@@ -209,8 +225,7 @@ def _offer_push(checkout: Checkout, file: NodeFile, *, yes: bool) -> None:
     "that the node printed.",
 )
 @credentials_option
-@_enrolment_pr_option
-@repo_option
+@edit_options(enrols=_NODE_FILE)
 def accept(
     name: str, fingerprint: str | None, document: Path | None, credentials: Path | None, repo: Path | None
 ) -> None:
@@ -244,7 +259,7 @@ def accept(
             "and write to the mailbox:"
         )
         click.echo(f"  {keys.git}")
-    print_commit_hint(next_step(checkout, [(file.path, "added")]))
+    _print_next_step(checkout, file)
 
 
 def _read_enrolment_file(path: Path) -> bytes:
@@ -290,9 +305,7 @@ def _confirm_fingerprint(name: str, shown: str, given: str | None, can_prompt: b
 )
 @on_option
 @root_option
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def pause(
     name: str | None, reason: str, until: str, on: str | None, root: Path, repo: Path | None, form: str
 ) -> None:
@@ -307,6 +320,7 @@ def pause(
     The pause ends at --until, or when you run `gitmesh node resume`.
     """
     if name is not None and names_service(name, root, repo):
+        change_options().refuse_immediate("a service is paused")
         ends = parse_pause_end(until)
         forward_if_remote(
             Target.of(name, on, root, repo, None), "node pause", f"--reason={reason}", f"--until={until}"
@@ -316,6 +330,7 @@ def pause(
         report_pause(root)
         return
     if name is None:
+        change_options().refuse_immediate("this machine is paused")
         pause_this_node(root, reason, until)
         click.echo(f"paused until {until}: {reason}")
         report_pause(root)
@@ -329,9 +344,7 @@ def pause(
 @click.argument("name", required=False, shell_complete=completers.nodes)
 @on_option
 @root_option
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def resume(name: str | None, on: str | None, root: Path, repo: Path | None, form: str) -> None:
     """Resume a paused node or service.
 
@@ -342,11 +355,13 @@ def resume(name: str | None, on: str | None, root: Path, repo: Path | None, form
     systemctl.
     """
     if name is not None and names_service(name, root, repo):
+        change_options().refuse_immediate("a service is resumed")
         forward_if_remote(Target.of(name, on, root, repo, None), "node resume")
         id_ = resume_service(root, name)
         click.echo(f"{id_} resumes at the next pull")
         return
     if name is None:
+        change_options().refuse_immediate("this machine is resumed")
         ended = resume_this_node(root)
         click.echo("this node resumes at the next pull" if ended else "this node was not paused locally")
         return
@@ -362,11 +377,8 @@ def resume(name: str | None, on: str | None, root: Path, repo: Path | None, form
 @click.option(
     "--lost", is_flag=True, help="The node is dead, not compromised: let replicas switch to new logins first."
 )
-@click.option("--yes", "-y", is_flag=True, help="Do not ask before revoking the controller's node.")
-@pr_option
-@repo_option
-@format_option
-def revoke(name: str, lost: bool, yes: bool, repo: Path | None, form: str) -> None:
+@edit_options()
+def revoke(name: str, lost: bool, repo: Path | None, form: str) -> None:
     """Revoke a node's keys and rotate its secrets.
 
     Use this if the node NAME is stolen or compromised, and with --lost if it is dead. Once the change is
@@ -385,7 +397,8 @@ def revoke(name: str, lost: bool, yes: bool, repo: Path | None, form: str) -> No
         edit = revoke_node(open_to_edit(repo, fetch=True), name, lost=lost)
         on_forge = uses_deploy_keys(edit.checkout.folder)
         if name == deployed_controller(edit.checkout.record):
-            _confirm_stopping_deployments(name, on_forge=on_forge, yes=yes)
+            _confirm_stopping_deployments(name, on_forge=on_forge)
+        stop_if_dry_run(edit.checkout, edit.final_changes(), edit.notes)
         if not edit.changes and form == "text":
             click.echo(f"{name} had no secrets that the vault needs to rotate; nothing was written")
             for note in edit.notes:
@@ -406,7 +419,7 @@ def revoke(name: str, lost: bool, yes: bool, repo: Path | None, form: str) -> No
             )
 
 
-def _confirm_stopping_deployments(name: str, *, on_forge: bool, yes: bool) -> None:
+def _confirm_stopping_deployments(name: str, *, on_forge: bool) -> None:
     """Warn, and ask in a terminal. A script continues, because it may be responding to a theft."""
     effect = "and a revoked node receives no more updates\n  you must then replace the controller"
     if on_forge:
@@ -419,7 +432,10 @@ def _confirm_stopping_deployments(name: str, *, on_forge: bool, yes: bool) -> No
         f"  to replace a working server instead: gitmesh node remove {name} --to NODE",
         err=True,
     )
-    if not yes and is_interactive() and not click.confirm(f"Revoke {name}?", err=True):
+    options = change_options()
+    # The forge's keys are removed before any question about the plan.
+    must_ask = not (options.yes or options.dry_run) if on_forge else options.needs_confirmation()
+    if must_ask and is_interactive() and not click.confirm(f"Revoke {name}?", err=True):
         raise CommandError("nothing was changed")
 
 
@@ -428,9 +444,8 @@ def _confirm_stopping_deployments(name: str, *, on_forge: bool, yes: bool) -> No
 @_enrol_on_option
 @shell_commands_option
 @_token_file_option
-@_enrolment_pr_option
-@repo_option
-def replace(name: str, host: str | None, token_file: Path | None, repo: Path | None) -> None:
+@edit_options(enrols=_NODE_FILE)
+def replace(name: str, host: str | None, token_file: Path | None, yes: bool, repo: Path | None) -> None:
     """Replace a lost node with a new machine.
 
     Issues an enrolment token for the next key epoch of NAME. With `--on`, enrols the new machine immediately
@@ -444,11 +459,12 @@ def replace(name: str, host: str | None, token_file: Path | None, repo: Path | N
     _check_token_options(host, token_file)
     checkout = open_mesh(repo)
     file = draft_replacement(checkout, name, host)
+    stop_if_dry_run(checkout, {file.path: file.blob}, [_DRY_ENROLMENT])
     if host is None:
         _issue_and_print_token(checkout, file, token_file)
     else:
-        _enrol_machine(checkout, file, host, yes=False)
-        print_commit_hint(next_step(checkout, [(file.path, "added")]))
+        _enrol_machine(checkout, file, host, yes=yes)
+        _print_next_step(checkout, file)
     _update_forge(checkout, name)
     to_stderr = host is None and token_file is None  # standard output has the token
     if checkout.mesh.nodes[name].state != "revoked":

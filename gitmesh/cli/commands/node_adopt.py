@@ -11,10 +11,9 @@ from gitmesh.app.adopt.plan import plan_adoption
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.pr_option import pr_option
 from gitmesh.report.refusals import json as as_json
 from gitmesh.report.results.adopt_result import adopt_lines
 
@@ -38,9 +37,7 @@ from gitmesh.report.results.adopt_result import adopt_lines
     metavar="CONTAINER=MODULE",
     help="Match a container to a module. If the module does not exist, a draft is generated.",
 )
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def adopt_node(name: str, source: Path | None, pairs: tuple[str, ...], repo: Path | None, form: str) -> None:
     """Write assignments for a node's existing containers.
 

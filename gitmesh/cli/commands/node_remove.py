@@ -15,12 +15,12 @@ from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option, shell_commands_option, wait_option
+from gitmesh.cli.change_options import operation_options
+from gitmesh.cli.options import repo_option, shell_commands_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.node_setup import print_step
 from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.prompts import confirm
-from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.cli.trust_options import root_signing
 from gitmesh.text.safe import safe
 
@@ -44,7 +44,6 @@ _EXIT_WAITING = 75
     default=None,
     help="With --lost, accept or skip restore points that may be inconsistent. Default: ask.",
 )
-@click.option("--dry-run", is_flag=True, help="List the data, interruptions, DNS changes and conflicts.")
 @click.option(
     "--key",
     "keys",
@@ -57,12 +56,17 @@ _EXIT_WAITING = 75
     "--dns-changed", is_flag=True, help="Confirm that clients no longer use the old node's address."
 )
 @click.option("--cancel", is_flag=True, help="Keep the old node, and return its services to it.")
-@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation. This does not confirm DNS.")
-@implied_sync_option
-@wait_option("each stage", default=120)
+@operation_options(
+    "each stage",
+    wait=120,
+    helps={
+        "dry_run": "List the data, interruptions, DNS changes and conflicts.",
+        "yes": "Do not ask for confirmation. This does not confirm DNS.",
+    },
+    is_staged=True,
+)
 @shell_commands_option
 @repo_option
-@format_option
 def remove_node(
     old: str,
     to: str | None,

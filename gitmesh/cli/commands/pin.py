@@ -8,9 +8,8 @@ import click
 
 from gitmesh.app.errors import UsageError
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh pin gitea database postgres@sparta")
@@ -24,9 +23,7 @@ from gitmesh.cli.pr_option import pr_option
     metavar="NAME[@NODE].REQUIREMENT",
     help="Pin another requirement to the same provider. Can be repeated.",
 )
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def pin(
     assignment: str,
     requirement: str,

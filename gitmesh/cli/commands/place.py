@@ -10,10 +10,9 @@ from gitmesh.app.edits.assignment_edits import place_requirement
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh place gitea data /mnt/disk2/gitea")
@@ -21,9 +20,7 @@ from gitmesh.cli.pr_option import pr_option
 @click.argument("requirement", shell_complete=completers.placeable_requirements)
 @click.argument("where", metavar="PATH|NUMBER", required=False)
 @click.option("--unset", is_flag=True, help="Return to the default path or port.")
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def place(
     assignment: str, requirement: str, where: str | None, unset: bool, repo: Path | None, form: str
 ) -> None:

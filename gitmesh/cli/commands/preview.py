@@ -10,9 +10,8 @@ import click
 
 from gitmesh.app.errors import UsageError
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.pr_option import pr_option
 from gitmesh.core.model.ids import module_of
 
 _EXAMPLE = "gitmesh preview shop-staging 12 v42"
@@ -32,9 +31,7 @@ def _parse_number(text: str) -> int:
     "--close", is_flag=True, help="Delete the preview and its data. Without NUMBER, all previews of NAME."
 )
 @click.option("--prune", is_flag=True, help="Close all expired previews.")
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def preview(
     *,
     service: str | None,

@@ -19,11 +19,10 @@ from gitmesh.app.services.purge import (
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.output.edits import save_and_print
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.prompts import is_interactive
-from gitmesh.cli.pr_option import pr_option
 from gitmesh.core.data.orphans import describe_orphan, purge_warning
 from gitmesh.core.data.unassigned import is_latest
 from gitmesh.core.model.ids import orphan_order
@@ -43,12 +42,9 @@ from gitmesh.text.safe import safe
 @click.option(
     "--done", is_flag=True, help="Remove the purge requests once `gitmesh status` reports the data as purged."
 )
-@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def purge(
-    orphans: tuple[str, ...], backups: tuple[str, ...], done: bool, yes: bool, repo: Path | None, form: str
+    orphans: tuple[str, ...], backups: tuple[str, ...], done: bool, repo: Path | None, form: str
 ) -> None:
     """List orphaned data, or delete it permanently.
 
@@ -65,7 +61,7 @@ def purge(
         if backups and orphans:
             raise UsageError("--backups cannot be used with an ID\npurge data and backups separately")
         if backups:
-            _purge_backups(checkout, backups, form, yes=yes)
+            _purge_backups(checkout, backups, form)
             return
         found = find_orphans(checkout)
         known = found.known
@@ -83,7 +79,7 @@ def purge(
             new = [each for each in dict.fromkeys(orphans) if each not in requested]
             unsaved = find_unsaved(checkout, new)
             lines = {each: _orphan_line(known[each], checkout.record, unsaved.get(each)) for each in new}
-            if new and is_interactive() and form == "text" and not yes:
+            if new and _must_confirm():
                 listed = "".join(f"\n  {each}: {line}" for each, line in lines.items())
                 click.confirm(f"Deploying this change permanently deletes:{listed}\nContinue?", abort=True)
             else:
@@ -93,11 +89,15 @@ def purge(
         save_and_print(purge_edit(checkout, orphans, done=done), form)
 
 
-def _purge_backups(checkout: Checkout, names: tuple[str, ...], form: str, *, yes: bool) -> None:
+def _must_confirm() -> bool:
+    return change_options().needs_confirmation() and change_options().can_ask
+
+
+def _purge_backups(checkout: Checkout, names: tuple[str, ...], form: str) -> None:
     described = find_backups_to_purge(checkout, names)
     listed = "".join(f"\n  {id_}: {safe(text)}" for id_, text in described.items())
     click.echo(f"Deploying this change permanently deletes:{listed}", err=True)
-    if is_interactive() and form == "text" and not yes:
+    if _must_confirm():
         click.confirm("Continue?", abort=True)
     save_and_print(purge_edit(checkout, described, done=False), form)
 

@@ -14,6 +14,7 @@ import click
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.nodes import proxy_setup
+from gitmesh.cli.change_options import operation_options
 from gitmesh.cli.commands.backup import (
     host_key_option,
     prompt_for_secret,
@@ -21,7 +22,7 @@ from gitmesh.cli.commands.backup import (
     s3_region_option,
     storage_key_option,
 )
-from gitmesh.cli.options import format_option, shell_commands_option, wait_option
+from gitmesh.cli.options import shell_commands_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.prompts import confirm, is_interactive
@@ -78,13 +79,20 @@ def _serve_restic(context: click.Context, _: click.Parameter, wanted: bool) -> N
     default=None,
     help="Accept or skip restore points that may be inconsistent. Default: ask.",
 )
-@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
-@wait_option("the restored services to run", default=None)
 @click.option(
     "--restic", is_flag=True, hidden=True, is_eager=True, expose_value=False, callback=_serve_restic
 )
 @shell_commands_option
-@format_option
+@operation_options(
+    "the restored services to run",
+    wait=None,
+    refuses={
+        "--pr": "the recovery itself opens a pull request if main is protected",
+        "--dry-run": "the backups are read on HOST, which needs gitmesh installed; "
+        "without --yes, the command shows its plan and asks before it restores anything",
+    },
+    is_staged=True,
+)
 def recover(
     url: str,
     storage_key: Path | None,

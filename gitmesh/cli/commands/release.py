@@ -13,16 +13,17 @@ from gitmesh.app.add.image_request import ImageOptions
 from gitmesh.app.errors import UsageError
 from gitmesh.cli import completers
 from gitmesh.cli.assign_options import TerminalPrompter, assign_options
+from gitmesh.cli.change_options import operation_options
 from gitmesh.cli.image_options import (
     TerminalImagePrompter,
     image_options,
     pop_image_options,
     variable_file_option,
 )
-from gitmesh.cli.options import format_option, repo_option, wait_option
+from gitmesh.cli.options import repo_option
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
-from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.cli.secret_option import read_secret_options, secret_files, secret_option
 
 if TYPE_CHECKING:
@@ -73,14 +74,15 @@ if TYPE_CHECKING:
 @assign_options
 @secret_option
 @variable_file_option
-@click.option(
-    "--yes", "-y", is_flag=True, help="Add a service or a registry, and apply options, without asking."
+@operation_options(
+    "the release to become healthy",
+    helps={
+        "yes": "Release, add a service or a registry, and apply options, without asking.",
+        "dry_run": "Show the plan with a placeholder for the image. Build and push nothing.",
+    },
+    refuses={"--no-sync": "a registry may delete an image that no commit pins; use --pr to deploy it later"},
 )
-@wait_option("the release to become healthy")
-@implied_sync_option
-@click.option("--pr", is_flag=True, help="Open a pull request even if main is not protected.")
 @repo_option
-@format_option
 def release(workflow: str | None, form: str, **options: Any) -> None:
     """Build a Dockerfile, push its image and deploy it.
 
@@ -107,12 +109,14 @@ def release(workflow: str | None, form: str, **options: Any) -> None:
     from gitmesh.app.release.run import release_source
     from gitmesh.app.release.workflow import write_workflow
     from gitmesh.cli.add_output import TerminalAddListener, print_lines
+    from gitmesh.cli.output.review import enable_review
     from gitmesh.cli.release_output import finish_release
 
     interactive = is_interactive() and form == "text"
     with report_errors_as(form):
         request = _build_request(options, interactive=interactive)
         if workflow is None:
+            enable_review(request.service.folder)
             listener = TerminalAddListener(
                 yes=request.is_confirmed, interactive=interactive, err=form == "json"
             )
@@ -122,6 +126,7 @@ def release(workflow: str | None, form: str, **options: Any) -> None:
                 "--workflow changes no service, and its releases need no options such as --with and --set\n"
                 "omit them"
             )
+        change_options().refuse({"--dry-run": "--workflow only writes a file in the application's clone"})
         written = write_workflow(request, workflow)
     if form == "json":
         click.echo(
@@ -138,6 +143,7 @@ def _build_request(options: dict[str, Any], *, interactive: bool) -> ReleaseRequ
     from gitmesh.app.release.source import locate_mesh, open_source
     from gitmesh.app.release.target import parse_repository, parse_service
 
+    shared = change_options()
     module, node = parse_service(options["name"], options["node"])
     name = parse_service(options["instance"], None)[0] if options["instance"] else module
     source = open_source(options["directory"], options["file"], options["target"], options["arguments"])
@@ -151,10 +157,10 @@ def _build_request(options: dict[str, Any], *, interactive: bool) -> ReleaseRequ
         instance_of=None if name == module else module,
         node=node,
         wishes=AssignOptions(**wishes),
-        wait_minutes=options["wait"],
+        wait_minutes=shared.wait,
         vault_host=None,
         read_password=False,
-        pull_request=options["pr"],
+        pull_request=shared.pr,
         secrets=read_secret_options(options["secrets"]),
         variable_file=variable_file,
     )
@@ -167,7 +173,7 @@ def _build_request(options: dict[str, Any], *, interactive: bool) -> ReleaseRequ
         containers=options["containers"],
         engine=options["engine"],
         architecture=options["arch"],
-        is_confirmed=options["yes"],
-        prompter=TerminalPrompter() if interactive else None,
-        image_prompter=TerminalImagePrompter(options["yes"]) if interactive else None,
+        is_confirmed=shared.yes or shared.dry_run,
+        prompter=TerminalPrompter() if interactive and not shared.dry_run else None,
+        image_prompter=TerminalImagePrompter(shared.yes) if interactive else None,
     )

@@ -12,20 +12,16 @@ from gitmesh.app.edits.save_edits import MeshEdit
 from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.output.edits import save_and_print
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.prompts import is_interactive
-from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh remove gitea")
 @click.argument("module", metavar="NAME[@NODE]", shell_complete=completers.services)
-@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
-@pr_option
-@repo_option
-@format_option
-def remove(module: str, yes: bool, repo: Path | None, form: str) -> None:
+@edit_options()
+def remove(module: str, repo: Path | None, form: str) -> None:
     """Remove a service from the mesh.
 
     Its directories and databases are kept until you delete them with `gitmesh purge`. Its volumes are deleted
@@ -37,11 +33,12 @@ def remove(module: str, yes: bool, repo: Path | None, form: str) -> None:
     with report_errors_as(form):
         checkout = open_to_edit(repo)
         assignment = require_assignment(checkout, module)
-        confirm_and_remove(remove_service(checkout, assignment), assignment.id, form, yes=yes)
+        confirm_and_remove(remove_service(checkout, assignment), assignment.id, form)
 
 
-def confirm_and_remove(edit: MeshEdit, id_: str, form: str, *, yes: bool) -> None:
-    if is_interactive() and form == "text" and not yes:
+def confirm_and_remove(edit: MeshEdit, id_: str, form: str) -> None:
+    options = change_options()
+    if options.needs_confirmation() and options.can_ask:
         click.confirm("\n".join((*edit.notes, f"Remove {id_}?")), abort=True)
         edit = replace(edit, notes=())
     save_and_print(edit, form)

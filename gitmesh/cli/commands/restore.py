@@ -24,12 +24,13 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.remote import access
 from gitmesh.app.remote.ssh import run_remote
 from gitmesh.cli import completers
+from gitmesh.cli.change_options import operation_options
 from gitmesh.cli.node_options import hidden_root_option, on_option
-from gitmesh.cli.options import credentials_option, format_option, repo_option, wait_option
+from gitmesh.cli.options import credentials_option, repo_option
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import command_progress, progress_line
 from gitmesh.cli.output.prompts import confirm
-from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.core.model.ids import assignment_of, node_of
 
 if TYPE_CHECKING:
@@ -94,16 +95,15 @@ if TYPE_CHECKING:
     help="Load a PostgreSQL dump as the superuser, which lets it change anything on its server.",
 )
 @click.option("--keep-images", is_flag=True, help="Do not return to the images that wrote the restore point.")
-@click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
-@implied_sync_option
-@wait_option("the restored services to run", default=None)
 @click.option("--database", "source", metavar="NAME", help="The database's name in the dump, if it differs.")
 @click.option("--loaded", is_flag=True, hidden=True)  # the service's end of FILE
 @on_option
 @repo_option
 @credentials_option
 @hidden_root_option
-@format_option
+@operation_options(
+    "the restored services to run", wait=None, helps={"yes": "Commit and push without asking."}
+)
 def restore(
     name: str,
     file: str | None,
@@ -150,6 +150,9 @@ def restore(
         if loaded:
             repeat_release_jobs(root, access.Target(name, access.Route(access.HERE)), _announce_jobs)
             return
+        if file is not None or extract is not None:
+            reason = "a FILE is loaded, and --extract copies files, at once and without a commit"
+            change_options().refuse({"--dry-run": reason, "--pr": reason})
         if with_keys and from_ is None:
             raise UsageError("--with-key needs --from SERVICE")
         if from_ is not None and (file is not None or extract is not None):
@@ -270,14 +273,15 @@ def _restore_point(
         click.echo("\n".join(map(safe, text.splitlines())), err=form == "json")
 
     def review(chosen: PointRestore) -> None:
-        if chosen.point.fallback and not options.allow_fallback:
+        if chosen.point.fallback and not (options.allow_fallback or change_options().dry_run):
             _require_consent(chosen, yes=yes)
         show("\n".join(_describe(chosen)))
-        if not (yes or confirm("Commit and push this?", UsageError("pass --yes to confirm"))):
+        unanswered = UsageError("pass --yes to confirm")
+        if change_options().needs_confirmation() and not confirm("Commit and push this?", unanswered):
             raise CommandError("nothing was written")
 
     folder = open_mesh(repo).require_settings().folder
-    on_waiting = None if wait == 0 else command_progress().update
+    on_waiting = None if wait == 0 or change_options().dry_run else command_progress().update
     chosen, proposal = request_restore(folder, name, options, review, credentials, on_waiting=on_waiting)
     id_, result, following = chosen.assignment, "requested", "gitmesh status --watch"
     show(proposal.describe() if proposal else "pushed; the restore continues if you stop waiting")

@@ -7,10 +7,10 @@ from pathlib import Path
 import click
 
 from gitmesh.cli import completers
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.node_options import hidden_root_option, on_option
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh resume gitea --sync")
@@ -19,9 +19,7 @@ from gitmesh.cli.pr_option import pr_option
 )
 @on_option
 @hidden_root_option
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def resume(names: tuple[str, ...], on: str | None, root: Path, repo: Path | None, form: str) -> None:
     """Start a stopped or paused service.
 
@@ -37,6 +35,8 @@ def resume(names: tuple[str, ...], on: str | None, root: Path, repo: Path | None
 
     with report_errors_as(form):
         plan = plan_resume(open_to_edit(repo), names, one_node=on is not None or root != Path("/"))
+        if plan.on_nodes:
+            change_options().refuse_immediate(f"{plan.on_nodes[0]} is not stopped in git, so it is resumed")
         for id_ in plan.on_nodes:
             end_pause(Target.of(id_, on, root, repo, None), root)
             click.echo(f"{id_} is not stopped in git; any pause of the service has ended", err=True)

@@ -14,10 +14,11 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.remote.access import HERE
 from gitmesh.app.remote.ssh import run_remote
 from gitmesh.cli import completers
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.node_options import hidden_root_option, on_option
-from gitmesh.cli.options import credentials_option, format_option, repo_option
+from gitmesh.cli.options import credentials_option
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.pr_option import pr_option
 
 if TYPE_CHECKING:
     from gitmesh.trust.reveals import RevealedValue
@@ -66,9 +67,7 @@ if TYPE_CHECKING:
     "--mailbox", metavar="URL", help="With --open: the mailbox URL. Default: the mailbox in mesh.yaml."
 )
 @credentials_option
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def reveal(
     name: str,
     now: bool,
@@ -101,6 +100,8 @@ def reveal(
     with report_errors_as(form):
         if now and (to or done or opens or key_file or save or mailbox):
             raise UsageError("--now cannot be combined with --to, --done, --open, --key, --save or --mailbox")
+        if now or opens:
+            change_options().refuse({"--dry-run": "--now and --open show the secret, and edit nothing"})
         if now:
             _reveal_now(name, back, on, root=root, repo=repo, credentials=credentials, stdout=stdout)
             return

@@ -9,10 +9,10 @@ import click
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.change_options import edit_options
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import confirm
-from gitmesh.cli.pr_option import pr_option
 from gitmesh.text.safe import safe
 
 if TYPE_CHECKING:
@@ -28,11 +28,8 @@ if TYPE_CHECKING:
     shell_complete=completers.deployed_revisions,
     help="Return to the service's configuration at this commit, as listed by `gitmesh history NAME`.",
 )
-@click.option("--yes", "-y", is_flag=True, help="Do not ask, even if other services or data are affected.")
-@pr_option
-@repo_option
-@format_option
-def rollback(service: str, *, to: str | None, yes: bool, repo: Path | None, form: str) -> None:
+@edit_options()
+def rollback(service: str, *, to: str | None, repo: Path | None, form: str) -> None:
     """Return a service to its previous configuration.
 
     Restores the settings and the module that were deployed before the service's last change, and shows the
@@ -62,7 +59,7 @@ def rollback(service: str, *, to: str | None, yes: bool, repo: Path | None, form
             _print_plan(planned, checkout)
         for caution in (*planned.notes, *planned.cautions):
             click.echo(safe(f"warning: {caution}"), err=True)
-        if planned.cautions and not yes:
+        if planned.cautions and change_options().needs_confirmation():
             unanswered = UsageError("nothing was written; to accept the warnings, pass --yes")
             if not confirm(f"Roll back {planned.service}?", unanswered):
                 raise CommandError("nothing was written")
@@ -89,8 +86,9 @@ def _print_plan(planned: Rollback, checkout: Checkout) -> None:
         click.echo(safe(f"skipping {describe_commit(checkout, each.commit)}, which failed: {each.reason}"))
     target = describe_commit(checkout, planned.commit)
     click.echo(safe(f"{planned.service} returns to its configuration at {target}"))
-    click.echo(as_text(change.plan, "", verbose=False))
+    if not change_options().plans_later:
+        click.echo(as_text(change.plan, "", verbose=False))
     if planned.is_serving_previous:
         click.echo(f"{planned.service} serves a previous version now, and restarts if that is another one")
-    if change.warnings:
+    if change.warnings and not change_options().plans_later:
         print_warnings(change.warnings, change.head.files)

@@ -9,9 +9,9 @@ import click
 
 from gitmesh.app.errors import UsageError
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.change_options import edit_options
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh rotate gitea.database")
@@ -25,16 +25,12 @@ from gitmesh.cli.pr_option import pr_option
 @click.option(
     "--emergency", is_flag=True, help="Do not wait for nodes that are not reporting. They lose their login."
 )
-@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def rotate(
     names: tuple[str, ...],
     all_of: str | None,
     abandon: bool,
     emergency: bool,
-    yes: bool,
     repo: Path | None,
     form: str,
 ) -> None:
@@ -51,10 +47,6 @@ def rotate(
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.cli.output.edits import save_and_print
 
-    def confirm(silent: Mapping[str, list[str]]) -> None:
-        if not yes:
-            _confirm_cut_off(silent, form)
-
     with report_errors_as(form):
         if abandon and emergency:
             raise UsageError("--abandon and --emergency cannot be combined")
@@ -62,18 +54,19 @@ def rotate(
         if abandon:
             edit = abandon_rotations(checkout, names, all_of)
         else:
-            edit = rotate_secrets(checkout, names, all_of, confirm if emergency else None)
+            edit = rotate_secrets(checkout, names, all_of, _confirm_cut_off if emergency else None)
         save_and_print(edit, form)
 
 
-def _confirm_cut_off(silent: Mapping[str, list[str]], form: str) -> None:
+def _confirm_cut_off(silent: Mapping[str, list[str]]) -> None:
     """Ask before cutting off nodes that are not reporting. Raise UsageError if prompting is impossible."""
-    from gitmesh.cli.output.prompts import is_interactive
-
     listed = "".join(f"\n  {name} on {', '.join(nodes)}" for name, nodes in silent.items())
     warning = (
         f"these nodes are not reporting and will lose the old login before they receive the new one:{listed}"
     )
-    if form != "text" or not is_interactive():
+    if not change_options().needs_confirmation():
+        click.echo(f"warning: {warning}", err=True)
+    elif change_options().can_ask:
+        click.confirm(f"{warning}\nContinue?", abort=True)
+    else:
         raise UsageError(warning, "gitmesh rotate … --emergency --yes")
-    click.confirm(f"{warning}\nContinue?", abort=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from copy import copy
 from itertools import takewhile
 from pathlib import Path
 
@@ -12,25 +13,31 @@ from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.arguments import require_assignment, whole_module
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import read_secret_input
-from gitmesh.cli.pr_option import pr_option
 from gitmesh.core.model.wording import closest_match
 
 _FROM_FILE = "to load a .env file, pass --from-file FILE"
+
+
+_LATER_OPTIONS = ("--sync", "--no-sync", "--dry-run", "--yes", "-y", "--wait")
 
 
 class _TakesDashedValues(click.Command):
     """A command without short options, because Click would find `-h` in a value such as `-Xshare:off`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Treat `-h` as `--help` only if it is a whole argument before `--`."""
+        """Treat `-h` and `-y` as options only if they are whole arguments before `--`."""
         words = list(takewhile(lambda each: each != "--", args))
         if "-h" in words:
             return super().parse_args(ctx, ["--help"])
-        rest = super().parse_args(ctx, args)
+        args = self._escape_later_option(ctx, args, words)
+        end = args.index("--") if "--" in args else len(args)
+        rest = super().parse_args(
+            ctx, ["--yes" if each == "-y" else each for each in args[:end]] + args[end:]
+        )
         if ctx.resilient_parsing or ctx.params["from_file"]:
             return rest
         if not ctx.params["words"]:
@@ -39,14 +46,29 @@ class _TakesDashedValues(click.Command):
         self._check_dashed_values(ctx, words)
         return rest
 
+    def get_params(self, ctx: click.Context) -> list[click.Parameter]:
+        params = [copy(each) for each in super().get_params(ctx)]
+        for each in params:
+            each.opts = [name for name in each.opts if name != "-y"]
+        return params
+
+    def _escape_later_option(self, ctx: click.Context, args: list[str], words: list[str]) -> list[str]:
+        """Keep `KEY --sync` and the like working, which were values before they became options."""
+        later = [each for each in words if each.partition("=")[0] in _LATER_OPTIONS]
+        if len(later) != 1 or words != args or ctx.resilient_parsing:
+            return args
+        others = [each for each in args if each != later[0]]
+        given = self.make_parser(ctx).parse_args(list(others))[0]
+        keys = given.get("words")
+        is_lone_key = isinstance(keys, tuple) and len(keys) == 1 and "=" not in keys[0]
+        has_no_value = is_lone_key and not given.keys() & {"secret", "unset", "from_file"}
+        return [*others, "--", *later] if has_no_value else args
+
     def _check_dashed_values(self, ctx: click.Context, unescaped: list[str]) -> None:
         """Report values such as `--secert`. The released form `KEY VALUE` must still accept them."""
         params = ctx.params
         key, *values = params["words"]
         takes_value = "=" not in key and not params["secret"] and not params["unset"]
-        if takes_value and params["sync"] and not values:  # this was a value before it became an option
-            values = ["--sync"]
-            params.update(words=(key, *values), sync=False)
         is_released_form = takes_value and len(values) == 1 and not params["sync"]
         if is_released_form and values[0].startswith("=") and values[0] in unescaped:
             warning = "the value starts with `=`; if that is a mistake, write KEY=VALUE without spaces"
@@ -98,9 +120,7 @@ class _TakesDashedValues(click.Command):
     shell_complete=completers.environments,
     help="Set the value for the module NAME in this environment.",
 )
-@pr_option
-@repo_option
-@format_option
+@edit_options()
 def set_value(
     assignment: str,
     words: tuple[str, ...],

@@ -7,20 +7,17 @@ from pathlib import Path
 import click
 
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.change_options import edit_options
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh stop gitea --sync")
 @click.argument(
     "names", metavar="NAME[@NODE]...", nargs=-1, required=True, shell_complete=completers.services
 )
-@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
-@pr_option
-@repo_option
-@format_option
-def stop(names: tuple[str, ...], yes: bool, repo: Path | None, form: str) -> None:
+@edit_options()
+def stop(names: tuple[str, ...], repo: Path | None, form: str) -> None:
     """Stop a service, keeping its data.
 
     Sets `stopped: true` in the assignment. The service runs no containers or jobs, even after a reboot, until
@@ -32,12 +29,11 @@ def stop(names: tuple[str, ...], yes: bool, repo: Path | None, form: str) -> Non
     from gitmesh.app.services.stop import plan_stop
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.cli.output.edits import save_and_print
-    from gitmesh.cli.output.prompts import is_interactive
 
     with report_errors_as(form):
         plan = plan_stop(open_to_edit(repo), names)
         if plan.dependants:
             click.echo(f"warning: still used by {', '.join(plan.dependants)}", err=True)
-            if is_interactive() and form == "text" and not yes:
+            if change_options().needs_confirmation() and change_options().can_ask:
                 click.confirm(f"Stop {', '.join(plan.edit.about)}?", abort=True)
         save_and_print(plan.edit, form)

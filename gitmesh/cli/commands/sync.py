@@ -10,7 +10,9 @@ from pathlib import Path
 import click
 
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option, wait_option
+from gitmesh.cli.change_options import operation_options
+from gitmesh.cli.options import repo_option
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.json_errors import report_errors_as
 
 
@@ -22,9 +24,16 @@ from gitmesh.cli.output.json_errors import report_errors_as
     help="First check, commit and push all changed mesh files and unpushed commits. If main is protected, "
     "open a pull request instead and exit with 75.",
 )
-@wait_option("the outcome", minimum=1)
+@operation_options(
+    "the outcome",
+    min_wait=1,
+    helps={
+        "sync": "With --commit, deploy without asking whether to open a pull request instead.",
+        "pr": "With --commit, open a pull request even if main is not protected.",
+        "dry_run": "With --commit, show the plan and change nothing.",
+    },
+)
 @repo_option
-@format_option
 def sync(names: Sequence[str], commit: bool, wait: int, repo: Path | None, form: str) -> None:
     """Deploy main now and wait until it is healthy.
 
@@ -42,6 +51,9 @@ def sync(names: Sequence[str], commit: bool, wait: int, repo: Path | None, form:
     from gitmesh.cli.output.sync import sync_with_progress
 
     with report_errors_as(form):
+        if not commit:
+            reason = "without --commit, `sync` pushes nothing; to preview main, run `gitmesh plan`"
+            change_options().refuse({"--dry-run": reason, "--pr": reason})
         proposed = publish_and_print(repo, form) if commit else None
         output = proposed or sync_with_progress(repo, names, wait)
     click.echo(json.dumps(output.document) if form == "json" else output.text)

@@ -68,7 +68,9 @@ def _sign_and_print(
     unconfirmed = form == "text" and bool(keys) and not yes and not sys.stdin.isatty()
     print_root_update(update, form, unconfirmed=unconfirmed)
     if form == "text" and isinstance(update, RootWritten):
-        print_commit_hint(next_step(checkout, [(path, "added") for path in update.files]))
+        print_commit_hint(
+            next_step(open_mesh(checkout.folder, quiet=True), [(path, "added") for path in update.files])
+        )
 
 
 @click.group(

@@ -11,20 +11,16 @@ from gitmesh.app.names import with_node
 from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
+from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.commands.remove import confirm_and_remove
-from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh unassign gitea athens")
 @click.argument("module", metavar="NAME[@NODE]", shell_complete=completers.services)
 @click.argument("node", required=False, shell_complete=completers.assigned_nodes)
-@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
-@pr_option
-@repo_option
-@format_option
-def unassign(module: str, node: str | None, yes: bool, repo: Path | None, form: str) -> None:
+@edit_options()
+def unassign(module: str, node: str | None, repo: Path | None, form: str) -> None:
     """Remove a service, like `gitmesh remove`.
 
     Unlike `remove`, it does not exclude the node from a spread or add it to `allow.drop`.
@@ -32,4 +28,4 @@ def unassign(module: str, node: str | None, yes: bool, repo: Path | None, form: 
     with report_errors_as(form):
         checkout = open_to_edit(repo)
         assignment = require_assignment(checkout, with_node(module, node))
-        confirm_and_remove(unassign_module(checkout, assignment), assignment.id, form, yes=yes)
+        confirm_and_remove(unassign_module(checkout, assignment), assignment.id, form)

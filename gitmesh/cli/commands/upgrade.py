@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option, wait_option
+from gitmesh.cli.change_options import operation_options
+from gitmesh.cli.options import repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.prompts import confirm, is_interactive
-from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.text.safe import safe
 
 _EXIT_CODES = {"incomplete": 1, "unhealthy": 1, "awaits-merge": 75, "awaits-approval": 75, "timed-out": 75}
@@ -24,12 +24,13 @@ _EXIT_CODES = {"incomplete": 1, "unhealthy": 1, "awaits-merge": 75, "awaits-appr
 
 @click.command(epilog="Example: gitmesh upgrade --dry-run")
 @click.argument("names", nargs=-1, metavar="[NODE]...", shell_complete=completers.nodes)
-@click.option("--dry-run", is_flag=True, help="Only inspect the nodes and print the plan.")
-@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
-@implied_sync_option
-@wait_option("each deployment", minimum=1)
+@operation_options(
+    "each deployment",
+    min_wait=1,
+    helps={"dry_run": "Only inspect the nodes and print the plan."},
+    is_staged=True,
+)
 @repo_option
-@format_option
 def upgrade(names: Sequence[str], dry_run: bool, yes: bool, wait: int, repo: Path | None, form: str) -> None:
     """Upgrade the mesh to this version of gitmesh.
 

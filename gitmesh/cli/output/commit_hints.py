@@ -1,9 +1,9 @@
-"""Advice about committing, which does not apply with `--sync` or `--pr`."""
+"""Advice about committing, which does not apply if the command pushes its edit or offers to."""
 
 import click
 
-PROPOSING = "gitmesh.proposing"
-SYNCING = "gitmesh.syncing"
+from gitmesh.cli.output.given_options import change_options
+
 PAUSING = "gitmesh.pausing"
 """The context key of the node that the edit pauses, for which --sync expects that state."""
 INCOMPLETE = "gitmesh.incomplete"
@@ -12,16 +12,14 @@ INCOMPLETE = "gitmesh.incomplete"
 
 def is_proposing() -> bool:
     """Return whether the edit will be pushed, because of either --sync or --pr."""
-    context = click.get_current_context(silent=True)
-    return context is not None and PROPOSING in context.meta
+    return change_options().is_pushing
 
 
 def is_syncing() -> bool:
-    context = click.get_current_context(silent=True)
-    return context is not None and bool(context.meta.get(SYNCING))
+    return is_proposing() and bool(change_options().sync)
 
 
 def print_commit_hint(text: str) -> None:
-    """Print advice about uncommitted files, unless --sync or --pr is about to commit them."""
-    if not is_proposing():
+    """Print advice about uncommitted files, unless the command is about to commit them or to offer that."""
+    if not (is_proposing() or change_options().reviews):
         click.echo(text)

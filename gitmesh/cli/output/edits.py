@@ -8,6 +8,7 @@ import click
 
 from gitmesh.app.edits.save_edits import MeshEdit, next_step, save_edit
 from gitmesh.cli.output.commit_hints import is_proposing, is_syncing, print_commit_hint
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.core.model.mesh import Json
 from gitmesh.report.refusals import json as as_json
@@ -30,7 +31,7 @@ def save_and_print(edit: MeshEdit, form: str, extra_json: Mapping[str, Json] | N
         return
     for note in saved.notes:
         click.echo(f"  {note}")
-    if saved.refusals and not is_syncing():  # --sync reports the refusals of its commit
+    if saved.refusals and not (is_syncing() or change_options().reviews):  # both report the refusals later
         click.echo("\nstill to fix:\n")
         click.echo(refusals_text(saved.refusals, saved.after.files))
     print_commit_hint(next_step(saved.after, saved.actions))
@@ -38,7 +39,7 @@ def save_and_print(edit: MeshEdit, form: str, extra_json: Mapping[str, Json] | N
 
 def print_staged(form: str, *, with_undo: bool = True) -> None:
     """Report that `stage_with_rotations` staged the changed files."""
-    if form == "text" and not is_proposing():
+    if form == "text" and not (is_proposing() or change_options().reviews):
         click.echo("staged the changed files, which must be committed together: git diff --staged")
         if with_undo:
             click.echo("to undo all uncommitted changes: git stash")

@@ -75,13 +75,18 @@ class Attempt:
     exits: object
     value: str = "plain"
     """A value for the commands that take one."""
+    options: str = ""
+    is_confirmed: bool = True
+    """Whether the commands that have it keep their `--yes`."""
+    typed: str = ""
     output: str = ""
 
     def gitmesh(self, line):
         self.patch("gitmesh.cli.output.sync.sync_with_progress", lambda *_, **__: SyncOutput("", {}, 0))
         login = {"RESTIC_REST_USERNAME": "mesh", "RESTIC_REST_PASSWORD": "for the storage"}
-        arguments = [*line.split(), f"--repo={self.world.mesh}"]
-        done = CliRunner().invoke(cli, arguments, env=login, catch_exceptions=False)
+        line = line if self.is_confirmed else line.replace("--yes", "")
+        arguments = [*line.split(), *self.options.split(), f"--repo={self.world.mesh}"]
+        done = CliRunner().invoke(cli, arguments, self.typed, env=login, catch_exceptions=False)
         self.output = done.output
         return done.exit_code
 
@@ -121,9 +126,12 @@ class Attempt:
         self.patch("gitmesh.app.backup.enable.check_storage", Mock())
         return self.gitmesh(f"backup enable rest:http://127.0.0.9:{port} --wait=0")
 
-    def restore(self):
+    def saves_a_point(self):
         saved = SimpleNamespace(points=(Point(generation=1, time=1, id="12345678"),))
         self.patch("gitmesh.app.backup.reassign.backups_of", lambda _: Mock(sets={"notes@athens": saved}))
+
+    def restore(self):
+        self.saves_a_point()
         return self.gitmesh("restore notes --keep-images --yes --wait=0")
 
     def upgrade(self):

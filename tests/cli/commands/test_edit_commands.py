@@ -14,8 +14,9 @@ from click.testing import CliRunner, Result
 
 from gitmesh import fsops
 from gitmesh.app.edits import save_edits as written
-from gitmesh.cli.commands import assign, remove
+from gitmesh.cli.commands import assign
 from gitmesh.cli.main import cli, main
+from gitmesh.cli.output import prompts
 from gitmesh.repo.yaml.document import read
 from gitmesh.trust.keys import AgeKey
 from gitmesh.trust.secret import Secret
@@ -50,7 +51,7 @@ def write_supplied_secret(mesh: Path, name: str) -> None:
 
 @pytest.fixture
 def terminal(monkeypatch: pytest.MonkeyPatch) -> None:
-    for command in (assign, remove):
+    for command in (assign, prompts):
         monkeypatch.setattr(command, "is_interactive", lambda: True)
 
 

@@ -2,39 +2,14 @@
 
 from __future__ import annotations
 
-import os
-import pty
-import subprocess
-import sys
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from tests.cli.small_mesh import FILES, SECOND_POSTGRES, write_mesh
-from tests.real import PROJECT
+from tests.cli.terminal import run_on_terminal
 
 GITEA = "assignments/athens/gitea.yaml"
-SOURCE = str(PROJECT)
-
-
-def run_on_terminal(folder: Path, *arguments: str, question: bytes, given: bytes) -> tuple[int, str]:
-    """Run gitmesh on a pseudo-terminal, answer `question` with `given`, and return (code, output)."""
-    ours, theirs = pty.openpty()
-    running = subprocess.Popen(
-        [sys.executable, "-m", "gitmesh", *arguments], cwd=folder, env={**os.environ, "PYTHONPATH": SOURCE},
-        stdin=theirs, stdout=theirs, stderr=theirs, start_new_session=True,
-    )  # fmt: skip
-    os.close(theirs)
-    said, typed = b"", False
-    with suppress(OSError):  # the child closed the terminal
-        while part := os.read(ours, 4096):
-            said += part
-            if question in said and not typed:
-                typed = os.write(ours, given) > 0
-    os.close(ours)
-    assert typed, said.decode()
-    return running.wait(timeout=30), said.decode()
 
 
 @pytest.fixture

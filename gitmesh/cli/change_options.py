@@ -1,0 +1,107 @@
+"""The options that every command which changes the mesh shares."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Mapping
+from functools import wraps
+from typing import Any
+
+import click
+
+from gitmesh.cli.options import Command, format_option, repo_option
+from gitmesh.cli.output.given_options import META_KEY, ChangeOptions, change_options
+
+_ALWAYS_DEPLOYS = "this command waits for its own deployment, so it cannot leave its change uncommitted"
+
+SHARED_HELP = {
+    "sync": "Commit, push and wait for the deployment, or only edit the files. If main is protected, --sync "
+    "opens a pull request. Default: ask in a terminal if mesh.yaml sets `ask-to-deploy`, or else only edit.",
+    "pr": "Commit the change on a branch and open a pull request.",
+    "dry_run": "Show the plan, and change nothing.",
+    "yes": "Ask for no confirmation, and do what the command does without a terminal.",
+    "wait": "Wait up to MINUTES for the deployment.",
+}
+
+
+def edit_options(
+    *, enrols: str = "", helps: Mapping[str, str] = {}, form: Callable[[Command], Command] = format_option
+) -> Callable[[Command], Command]:
+    """Add the shared options and --repo to a command that saves its edit with `write_changes`.
+
+    `enrols` is the file of the node that the command enrols, in which `{name}` stands for that parameter.
+    """
+
+    def run(command: Command, arguments: dict[str, Any]) -> None:
+        from gitmesh.cli.edit_command import EditCommand  # imported late to keep --help fast
+
+        EditCommand(command, arguments, enrols.format_map(arguments), change_options()).start()
+
+    wait = _wait_option(SHARED_HELP["wait"], 15, 1)
+    return lambda command: _declare(run, repo_option(form(command)), {**SHARED_HELP, **helps}, wait)
+
+
+def operation_options(
+    awaited: str,
+    *,
+    wait: int | None = 15,
+    min_wait: int = 0,
+    helps: Mapping[str, str] = {},
+    refuses: Mapping[str, str] = {},
+    is_staged: bool = False,
+) -> Callable[[Command], Command]:
+    """Add the shared options to a command that publishes its own change, and then waits for `awaited`.
+
+    `refuses` has the reason for each flag that it cannot honour. A command that `is_staged` describes and
+    confirms all of its stages at once, instead of the plan of each commit.
+    """
+    refused = {"--no-sync": _ALWAYS_DEPLOYS, **refuses}
+
+    def run(command: Command, arguments: dict[str, Any]) -> None:
+        from gitmesh.cli.output.review import run_operation  # imported late to keep --help fast
+
+        run_operation(command, arguments, refused, is_staged=is_staged)
+
+    texts = {
+        **SHARED_HELP,
+        "sync": "" if is_staged else "Deploy without asking whether to open a pull request instead.",
+        "yes": "Do not ask for confirmation.",
+        **{flag[2:].replace("-", "_"): "" for flag in refuses if flag != "--no-sync"},
+        **helps,
+    }
+    waits = f"Wait up to MINUTES for {awaited}." + " Default: while there is progress." * (wait is None)
+    return lambda command: _declare(run, format_option(command), texts, _wait_option(waits, wait, min_wait))
+
+
+def _wait_option(text: str, default: int | None, minimum: int) -> Callable[[Command], Command]:
+    limits = click.IntRange(minimum)
+    return click.option(
+        "--wait", type=limits, default=default, show_default=True, metavar="MINUTES", help=text
+    )
+
+
+def _declare(
+    run: Callable[[Command, dict[str, Any]], None],
+    command: Command,
+    helps: Mapping[str, str],
+    wait_option: Callable[[Command], Command],
+) -> Command:
+    """Declare the options, hiding those without help. `command` receives those that are its parameters."""
+
+    def flag(name: str, *spellings: str, default: bool | None = False) -> Callable[[Command], Command]:
+        text = helps[name]
+        return click.option(*spellings, name, is_flag=True, default=default, help=text, hidden=not text)
+
+    @flag("sync", "--sync/--no-sync", default=None)
+    @flag("pr", "--pr")
+    @flag("dry_run", "--dry-run")
+    @flag("yes", "--yes", "-y")
+    @wait_option
+    @wraps(command)
+    def with_options(**arguments: Any) -> None:
+        shared = {name: arguments.pop(name) for name in (*SHARED_HELP, "form")}
+        click.get_current_context().meta[META_KEY] = ChangeOptions(**shared)
+        wanted = inspect.signature(command).parameters
+        run(command, arguments | {name: value for name, value in shared.items() if name in wanted})
+
+    return with_options

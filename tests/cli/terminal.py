@@ -1,0 +1,40 @@
+"""Run gitmesh on a pseudo-terminal."""
+
+import fcntl
+import os
+import pty
+import signal
+import subprocess
+import sys
+import termios
+from contextlib import suppress
+from pathlib import Path
+
+from tests.real import PROJECT
+
+SOURCE = str(PROJECT)
+
+
+def _take_terminal():
+    """Make standard input the controlling terminal, so that Ctrl-C becomes a signal."""
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # a test run in the background ignores it
+    fcntl.ioctl(0, termios.TIOCSCTTY, 0)
+
+
+def run_on_terminal(folder: Path, *arguments: str, question: bytes, given: bytes) -> tuple[int, str]:
+    """Run gitmesh on a pseudo-terminal, answer `question` with `given`, and return (code, output)."""
+    ours, theirs = pty.openpty()
+    running = subprocess.Popen(
+        [sys.executable, "-m", "gitmesh", *arguments], cwd=folder, env={**os.environ, "PYTHONPATH": SOURCE},
+        stdin=theirs, stdout=theirs, stderr=theirs, start_new_session=True, preexec_fn=_take_terminal,
+    )  # fmt: skip
+    os.close(theirs)
+    said, typed = b"", False
+    with suppress(OSError):  # the child closed the terminal
+        while part := os.read(ours, 4096):
+            said += part
+            if question in said and not typed:
+                typed = os.write(ours, given) > 0
+    os.close(ours)
+    assert typed, said.decode()
+    return running.wait(timeout=30), said.decode()
