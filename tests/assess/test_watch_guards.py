@@ -155,6 +155,13 @@ def test_a_symptom_has_its_own_alert_once_its_possible_cause_is_gone(is_cause_cu
     assert [*open_incidents(sightings, 1120).causes] == [(cause if is_cause_current else symptom).key]
 
 
+def test_an_incident_that_has_just_ended_does_not_absorb_a_failure_that_it_only_may_explain():
+    cause = AlertFinding(subject="db", kind="outage", text="", patience=0, may_explain=frozenset({SITE}))
+    symptom = AlertFinding(subject=SITE, kind="outage", text="", patience=0)
+    sightings = track(track({}, [cause], 0, 1000), [symptom], 1000, 1060)
+    assert [*open_incidents(sightings, 1060).causes] == [symptom.key]
+
+
 def test_a_node_reports_only_the_backups_of_its_own_services():
     own = BackupReport({SHOP: BackupStatus(points=(OLD,))}, {f"{SHOP}.cache": "excluded"})
     stale = BackupReport(dict.fromkeys((SHOP, "mesh"), BackupStatus()), {f"{SHOP}.data": "excluded"})

@@ -89,7 +89,8 @@ def test_a_node_cannot_choose_the_name_of_the_extracted_file(monkeypatch, receiv
         receive(sent(monkeypatch, path=".profile")[0], b"", 0)
 
 
-def test_extracted_files_are_not_privileged_and_stay_inside_their_folder(tmp_path):
+def test_extracted_files_are_not_privileged_and_stay_inside_their_folder(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "geteuid", lambda: 12345)  # a change of owner would also clear the bits
     (outside := tmp_path / "outside").mkdir(0o755)
     items = [
         SavedItem("data", ItemKind.FOLDER),
