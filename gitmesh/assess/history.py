@@ -8,9 +8,9 @@ from enum import StrEnum
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.assess.outcomes import change_failure, node_running
+from gitmesh.assess.outcomes import KeptOutcomes, change_failure, known_outcomes, node_running
 from gitmesh.assess.serving import Serving, serving_version
-from gitmesh.assess.status import MeshStatus, NodeStatus
+from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.image_versions import distinct_tags
 from gitmesh.core.model.mesh import Json
@@ -51,6 +51,8 @@ class HistoryEntry(Struct, frozen=True, kw_only=True):
     is_stopped: bool = False
     is_retagged: bool = False
     """Whether the tags changed without their digests."""
+    is_request: bool = False
+    """Whether only its requests to providers changed, which leaves its containers as they are."""
     until: int | None = None
     """The approval of the service's next entry, or None if this is its newest."""
     commits: Sequence[CommitSummary] = ()
@@ -98,33 +100,39 @@ class HistoryEntry(Struct, frozen=True, kw_only=True):
         }
 
 
-def with_outcomes(entries: Iterable[HistoryEntry], status: MeshStatus | None) -> list[HistoryEntry]:
+def with_outcomes(
+    entries: Iterable[HistoryEntry], status: MeshStatus | None, kept: KeptOutcomes
+) -> list[HistoryEntry]:
     """Return the entries with the results that their nodes have reported."""
     judged = []
     for entry in entries:
-        node = status and node_running(status, entry.service)
         has_run = entry.event is not HistoryEvent.REMOVED and not entry.is_stopped
-        judged.append(_with_outcome(entry, status, node) if status and node and has_run else entry)
+        judged.append(_with_outcome(entry, status, kept) if has_run else entry)
     return judged
 
 
-def _with_outcome(entry: HistoryEntry, status: MeshStatus, node: NodeStatus) -> HistoryEntry:
+def _with_outcome(entry: HistoryEntry, status: MeshStatus | None, kept: KeptOutcomes) -> HistoryEntry:
     id_ = entry.service
+    if recorded := [each for each in known_outcomes(status, kept, id_) if _is_verdict_on(each, entry)]:
+        entry = replace(entry, result=recorded[-1].result, reason=recorded[-1].reason)
+    if not (status and (node := node_running(status, id_))):
+        return entry
     is_current = entry.until is None and entry.time <= status.approved and id_ in node.assignments
     if is_current and (failure := change_failure(status, node, id_)):
         return replace(entry, result=ConfigResult.FAILED, reason=failure)
-    if recorded := [each for each in node.outcomes.get(id_, ()) if _is_verdict_on(each, entry)]:
-        return replace(entry, result=recorded[-1].result, reason=recorded[-1].reason)
-    if is_current and node.has_accepted(status.seq) and serving_version(node, id_) is Serving.CURRENT:
-        return replace(entry, result=ConfigResult.HEALTHY)
+    if is_current and not recorded and node.has_accepted(status.seq):
+        is_serving = serving_version(node, id_) is Serving.CURRENT
+        return replace(entry, result=ConfigResult.HEALTHY) if is_serving else entry
     return entry
 
 
 def _is_verdict_on(outcome: ConfigOutcome, entry: HistoryEntry) -> bool:
-    """Return whether the node judged this deployment. It does not judge a resume or a new secret again."""
+    """Return whether the node judged this deployment. It does not judge a resume again."""
     has_ended = entry.until is not None and outcome.first >= entry.until
     if has_ended or outcome.last < entry.approval or outcome.result is ConfigResult.UNKNOWN:
         return False
     if entry.event in (HistoryEvent.SECRET, HistoryEvent.RESUMED):
         return outcome.first >= entry.approval or outcome.since >= entry.time
-    return True
+    # A node that missed a change and its reversal has one outcome for the time before and after both.
+    spans_it = entry.until is not None and outcome.first < entry.approval and outcome.last >= entry.until
+    return entry.is_request or not spans_it

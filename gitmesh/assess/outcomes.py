@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -13,7 +13,10 @@ from gitmesh.assess.status import BEHIND, PAUSED, STALE, STOPPED, UNKNOWN, MeshS
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.image_versions import distinct_tags, tag_of
-from gitmesh.core.model.service_outcomes import CHANGE_FAILURES, failure_reason
+from gitmesh.core.model.service_outcomes import CHANGE_FAILURES, ConfigOutcome, failure_reason
+
+KeptOutcomes = Mapping[str, Sequence[ConfigOutcome]]
+"""The outcomes that the deploy branch keeps of moved services and revoked nodes, by assignment."""
 
 
 class VersionState(Struct, frozen=True):
@@ -41,6 +44,12 @@ class VersionState(Struct, frozen=True):
 def node_running(status: MeshStatus, id_: str) -> NodeStatus | None:
     """Return the status of the assignment's node, or None if the mesh has no such node."""
     return next((each for each in status.nodes if each.node == node_of(id_)), None)
+
+
+def known_outcomes(status: MeshStatus | None, kept: KeptOutcomes, id_: str) -> list[ConfigOutcome]:
+    """Return the assignment's kept outcomes, followed by its reported ones, which may be newer."""
+    node = node_running(status, id_) if status else None
+    return [*kept.get(id_, ()), *(node.outcomes.get(id_, ()) if node else ())]
 
 
 def change_failure(status: MeshStatus, node: NodeStatus, id_: str) -> Reason | None:

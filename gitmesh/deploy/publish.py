@@ -141,6 +141,7 @@ def publish(
     refs: FetchedRefs,
     files: Mapping[str, bytes],
     message: str,
+    branch_trailers: Sequence[str] = (),
     now: int,
     access: Access | None = None,
 ) -> tuple[str, ...]:
@@ -150,7 +151,8 @@ def publish(
     origin has all of its content, and a damaged cache is rebuilt. Raises `PushRaceError` if another deploy
     was pushed first.
     """
-    whole = _commit_deploy(cache, branch, refs, files=files, message=message, now=now)
+    full_message = "\n".join((message, *branch_trailers))
+    whole = _commit_deploy(cache, branch, refs, files=files, message=full_message, now=now)
     updates = [
         Update(ref, whole, refs.refs.get(ref, _ABSENT)) for ref in branch if refs.refs.get(ref) != whole
     ]

@@ -6,16 +6,23 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 
 from msgspec import DecodeError, Struct, json
+from msgspec.structs import replace
 
 from gitmesh.core.model.format_versions import can_read
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.service_outcomes import MAX_OUTCOMES, ConfigResult
 from gitmesh.deploy.remote_state import Origin, RemoteState
+from gitmesh.repo.git.kept_outcomes import outcome_line
+from gitmesh.repo.git.lazy_files import entries_of
 from gitmesh.repo.git.objects import MalformedCommitError, file_reader, read_file
-from gitmesh.repo.git.transport import MAX_GLOB_REFS, fetch
+from gitmesh.repo.git.transport import MAX_GLOB_REFS, RepoError, fetch
 from gitmesh.trust.documents import Approval, NodeState, Report, Slice
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.verify import MAX_MAILBOX_DOCUMENT, Head, open_slice_among, open_slices, verify_report
 
 _REPORTS = "refs/gitmesh/report/*"
+_MAX_KEPT_OUTCOMES = 4000
+"""The limit for one node, whose report may come from an attacker."""
 REPORT_TIMEOUT = 86400
 """Seconds without a report after which a node is no longer awaited. Healthy nodes report hourly."""
 
@@ -71,6 +78,35 @@ def fetch_verified_reports(
             if slice_.state is not NodeState.REVOKED:
                 found.append(verify_report(blob, slice_, head.trusted.root.mesh)[0])
     return found
+
+
+def departing_outcomes(origin: Origin, remote_state: RemoteState, files: Mapping[str, bytes]) -> list[str]:
+    """Return the lines that keep the outcomes of the services and nodes that `files` remove or revoke.
+
+    The reports are verified against the current deploy, which still trusts those nodes. An unreachable
+    mailbox must not delay a revocation, and only loses the outcomes.
+    """
+    head, mesh = remote_state.head, remote_state.mesh
+    old, new = entries_of(remote_state.seen.files), entries_of(files)
+    if head is None:
+        return []
+    revoked = {name for name, node in mesh.nodes.items() if not node.is_member}
+    revoked = {name for name in revoked if old.get(path := f"nodes/{name}/slice.json") != new.get(path)}
+    lines = []
+    with suppress(RepoError, VerificationError):
+        deployed = remote_state.record.assignments.items()
+        leaving = {id_ for id_, each in deployed if id_ not in mesh.assignments and not each.disposable}
+        nodes = {*revoked, *map(node_of, leaving)}
+        for report in fetch_verified_reports(origin, remote_state, head, nodes) if nodes else ():
+            own = [
+                outcome_line(id_, replace(each, last=min(each.last, head.approval.seq)))
+                for id_, outcomes in sorted((report.outcomes or {}).items())
+                if node_of(id_) == report.node and (id_ in leaving or report.node in revoked)
+                for each in outcomes[-MAX_OUTCOMES:]
+                if each.result is not ConfigResult.UNKNOWN and each.first <= head.approval.seq
+            ]
+            lines += own[:_MAX_KEPT_OUTCOMES]
+    return lines
 
 
 def active_nodes(remote_state: RemoteState) -> list[str]:

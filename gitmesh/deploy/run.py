@@ -7,7 +7,7 @@ approval and signs only the statement of which approval is the newest.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -44,6 +44,7 @@ from gitmesh.deploy.rebuild_approval import (
     rebuild_approval,
 )
 from gitmesh.deploy.remote_state import Origin, RemoteState, describe_pending_root
+from gitmesh.deploy.reports import departing_outcomes
 from gitmesh.deploy.restore import advice_on_refusal, check_not_behind, restore_deploy, with_replayed_record
 from gitmesh.deploy.revocations import is_new_vault_revoked
 from gitmesh.deploy.rollout import continue_rollout, finished_rollouts, plan_rollout
@@ -482,7 +483,8 @@ class Controller(Struct, frozen=True):
                 changed_files=changed_files(self.cache, *commits),
                 finished=finished_rollouts(remote_state, rollout),
             )
-        pushed = self._push(remote_state, complete, deploy.seq)
+        outcomes = [] if is_renewal else departing_outcomes(self._remote, remote_state, files)
+        pushed = self._push(remote_state, complete, deploy.seq, outcomes)
         self._remote.save_counters(
             replace(
                 remote_state.last,
@@ -494,7 +496,9 @@ class Controller(Struct, frozen=True):
         )
         return replace(result, seq=deploy.seq, pushed=pushed, deploy=deploy)
 
-    def _push(self, remote_state: RemoteState, files: Mapping[str, bytes], seq: int) -> tuple[str, ...]:
+    def _push(
+        self, remote_state: RemoteState, files: Mapping[str, bytes], seq: int, outcomes: Sequence[str] = ()
+    ) -> tuple[str, ...]:
         self.on_progress(f"publishing deploy {seq}")
         branch, refs = branch_refs(remote_state.mesh), remote_state.seen
         return publish(
@@ -504,6 +508,7 @@ class Controller(Struct, frozen=True):
             refs=refs,
             files=files,
             message=deploy_message(seq, files, *([CI_TRAILER] if self.role == CI else [])),
+            branch_trailers=outcomes,
             now=self.now,
             access=self.access,
         )

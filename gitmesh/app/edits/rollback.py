@@ -48,6 +48,9 @@ class Rollback(Struct, frozen=True, kw_only=True):
     commit: str
     skipped: Sequence[SkippedConfig]
     """The later configurations that are known to have failed, newest first."""
+    unconfirmed: Sequence[str]
+    """The commits of the later configurations that are not known to have served, newest first."""
+    has_served: bool
     notes: Sequence[str]
     """The warnings that need no confirmation."""
     edit: MeshEdit
@@ -100,6 +103,8 @@ def plan_rollback(checkout: Checkout, name: str, to: str | None, status: MeshSta
         service=service.id,
         commit=commit,
         skipped=target.skipped,
+        unconfirmed=target.unconfirmed,
+        has_served=target.has_served,
         notes=notes,
         edit=MeshEdit(checkout, changes or up_to_date, [service.id, *others]),
         change=change,
@@ -109,9 +114,20 @@ def plan_rollback(checkout: Checkout, name: str, to: str | None, status: MeshSta
     )
 
 
-def describe_commit(checkout: Checkout, commit: str) -> str:
-    """Return a commit's short ID, date and subject."""
-    return git_output(checkout.folder, "log", "-1", "--format=%h (%cs, %s)", commit) or commit
+def describe_config(checkout: Checkout, id_: str, commit: str) -> str:
+    """Return a commit's short ID, and the date and subject of the last edit of the service up to there."""
+    service = checkout.mesh.assignments[id_]
+    source = service.source_module
+    own = [
+        f"assignments/*/{service.module}.yaml",
+        service.at.file,
+        f"values/{source}.yaml",
+        f"*modules/{source}/*",
+    ]
+    edit = git_output(checkout.folder, "log", "-1", "--format=%H %cs, %s", commit, "--", *own) or commit
+    edited, _, label = edit.partition(" ")
+    where = "" if edited == commit else f"last edited in {edited[:7]}: "
+    return f"{commit[:7]} ({where}{label})" if label else commit[:7]
 
 
 def _serving_previous(status: MeshStatus | None) -> set[str]:

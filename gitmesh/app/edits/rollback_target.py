@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import lru_cache
+from pathlib import Path
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -12,17 +15,22 @@ from gitmesh.app.edits.rename_edits import rename_in_files
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
-from gitmesh.assess.outcomes import change_failure, node_running
+from gitmesh.assess.outcomes import KeptOutcomes, change_failure, known_outcomes, node_running
 from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.identity import identity_of
+from gitmesh.core.model.ids import assignment_path, module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult, outcome_of_approval
+from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.repo.git.approved_commit import deployed_commits
 from gitmesh.repo.git.history import distinct_versions
+from gitmesh.repo.git.kept_outcomes import kept_outcomes
 from gitmesh.repo.git.tree import NoSuchCommitError
 
 ROLLBACK_TITLE, _TITLE_IN_0_4 = "Roll back ", "Rollback "
 """These prefixes of commit subjects are stored data: they mark a rollback, and survive a squash merge."""
+_NOT_SERVED = "no report shows that this configuration has ever served"
 
 
 class EarlierVersion(Struct, frozen=True):
@@ -48,6 +56,10 @@ class RollbackTarget(Struct, frozen=True):
     skipped: Sequence[SkippedConfig] = ()
     doubts: Sequence[str] = ()
     notes: Sequence[str] = ()
+    has_served: bool = False
+    """Whether a node reported this version healthy."""
+    unconfirmed: Sequence[str] = ()
+    """The commits of later configurations that were skipped because no report shows that they served."""
 
 
 class _DeployedConfig(Struct, frozen=True):
@@ -63,12 +75,19 @@ class _DeployedConfig(Struct, frozen=True):
     def failure(self) -> Reason | None:
         return self.outcome.reason if self.outcome else None
 
+    @property
+    def has_served(self) -> bool:
+        return _is_healthy(self.outcome)
+
 
 class _HistorySearch(Struct):
     """The configurations that matter to a rollback, collected from the newest deployment backwards."""
 
     checkout: Checkout
     service: str
+    only_served: bool
+    """Whether `previous` and `older` must be known to have served. Others are collected in `unconfirmed`."""
+    unconfirmed: list[_DeployedConfig] = field(default_factory=list)
     deployed: _DeployedConfig | None = None
     current: _DeployedConfig | None = None
     """The latest deployment of the working tree's configuration."""
@@ -85,11 +104,18 @@ class _HistorySearch(Struct):
     def add(self, config: _DeployedConfig) -> bool:
         """Take the next older configuration, and return whether the search is complete."""
         self.deployed = self.deployed or config
-        if not service_differs(self.checkout, config.version.restored, self.service):
+        is_current = not service_differs(self.checkout, config.version.restored, self.service)
+        is_first = not (self.previous or self.failed or self.unconfirmed)
+        if is_first and config.version.ran_as != self.service:
+            self._refuse_to_skip_move(config, is_current=is_current)
+        if is_current:
             self.current = self.current or config
-            if not (self.previous or self.failed):
+            is_known = (
+                not self.only_served or self.is_rollback or config.has_served or self.current.has_served
+            )
+            if is_first:
                 self.is_rollback = config.is_rollback
-            elif not self.current.failure:
+            elif is_known and not self.current.failure:
                 self.returned_to = config
                 return self.previous is None
         elif self.previous and self._are_equal(self.previous, config):
@@ -100,11 +126,30 @@ class _HistorySearch(Struct):
         elif config.failure:
             if self.previous is None:
                 self.failed.append(config)
+        elif self.only_served and not config.has_served:
+            if self.previous is None:
+                self.unconfirmed.append(config)
         elif self.previous is None:
             self.previous = config
+            self.unconfirmed = [each for each in self.unconfirmed if not self._are_equal(each, config)]
         else:
             self.older = config
         return self.older is not None
+
+    def _refuse_to_skip_move(self, before: _DeployedConfig, *, is_current: bool) -> None:
+        """Raise RefusedError if the latest change is a move or rename, and may be the one to undo."""
+        mesh, old = self.checkout.mesh, node_of(before.version.ran_as)
+        has_failed = before.failure or (self.current and self.current.failure)
+        if has_failed and not (is_current and before.has_served):
+            return
+        if old not in mesh.nodes:
+            raise _no_earlier_error(mesh.assignments[self.service])
+        if mesh.nodes[old].state != "revoked":
+            raise RefusedError(
+                f"{self.service} ran on {old} before, and a rollback does not move services\n"
+                f"to run an earlier configuration on {node_of(self.service)}, pass --to COMMIT",
+                f"gitmesh move {self.service} {old}",
+            )
 
     @property
     def skipped(self) -> list[SkippedConfig]:
@@ -117,29 +162,34 @@ class _HistorySearch(Struct):
 
 
 def previous_target(checkout: Checkout, service: Assignment, status: MeshStatus | None) -> RollbackTarget:
-    """Return the latest deployed version that differs from the working tree and is not known to have failed.
+    """Return the latest other version that is known to have served, or else not known to have failed.
 
     Repeating a rollback never undoes it. Raises CommandError and RepoError.
     """
-    search = _search_history(checkout, service, status)
+    search = _search_served(checkout, service, status) or _search_history(checkout, service, status)
     previous, deployed = search.previous, search.deployed
     doubts = ["origin could not be fetched, so later deployments may exist"] if checkout.fetch_failed else []
     if search.returned_to:
         if search.is_rollback or previous is None or deployed is not search.current:
             unchanged = replace(search.returned_to.version, restored=checkout)
-            return RollbackTarget(unchanged, search.skipped, notes=[*doubts, *_repeat_notes(service, search)])
+            notes = [*doubts, *_repeat_notes(service, search)]
+            return RollbackTarget(
+                unchanged, search.skipped, notes=notes, has_served=search.returned_to.has_served
+            )
         doubts.append("this configuration was already undone once; to go further back, pass --to COMMIT")
     assert previous is not None and deployed is not None
     if deployed is not search.current:
         effect = "only that change is undone" if deployed is previous else "is undone too"
         doubts.append(f"the latest change to {service.id} is not deployed, and {effect}")
-    notes = []
-    if deployed.failure and previous.outcome is None and search.older:
-        notes.append(
-            "no report shows whether that configuration worked; "
-            f"if it failed too, run: {_command_for(service, search.older)}"
-        )
-    return RollbackTarget(previous.version, search.skipped, doubts, notes)
+    further = f"; if it fails too, run: {_command_for(service, search.older)}" if search.older else ""
+    return RollbackTarget(
+        previous.version,
+        search.skipped,
+        doubts,
+        notes=[] if previous.has_served else [_NOT_SERVED + further],
+        has_served=previous.has_served,
+        unconfirmed=[each.commits[-1] for each in search.unconfirmed],
+    )
 
 
 def target_at(
@@ -147,7 +197,7 @@ def target_at(
 ) -> RollbackTarget:
     """Return the version at `revision`, even if it has failed. Raises CommandError and RepoError."""
     try:
-        version = _version_at(checkout, service, revision, across_moves=True)
+        version = _version_at(checkout, service, revision, any_identity=True)
     except NoSuchCommitError as error:
         raise NoSuchCommitError(
             f"{error.message}\n--to takes a value from the COMMIT column of the history, not a VERSION",
@@ -156,20 +206,43 @@ def target_at(
     outcome = _outcomes_by_commit(checkout, version.ran_as, status).get(version.earlier.commit or "")
     if outcome and outcome.reason:
         return RollbackTarget(version, notes=[f"that configuration has failed before ({outcome.reason})"])
-    return RollbackTarget(version)
+    return RollbackTarget(version, has_served=_is_healthy(outcome))
 
 
 def last_healthy_mesh(checkout: Checkout, id_: str, status: MeshStatus | None) -> Mesh | None:
     """Return the mesh of the latest deployment in which the service was reported healthy, if any."""
     for commit, outcome in _outcomes_by_commit(checkout, id_, status).items():
-        if outcome and outcome.result is ConfigResult.HEALTHY:
+        if _is_healthy(outcome):
             return open_mesh(checkout.folder, commit, like=checkout).mesh
     return None
 
 
+def _is_healthy(outcome: ConfigOutcome | None) -> bool:
+    return outcome is not None and outcome.result is ConfigResult.HEALTHY
+
+
+def _search_served(
+    checkout: Checkout, service: Assignment, status: MeshStatus | None
+) -> _HistorySearch | None:
+    """Return a search that has found a target which is known to have served, or None."""
+    kept, approvals = _deploy_branch(checkout)
+    ids = {*kept, *(id_ for node in (status.nodes if status else ()) for id_ in node.outcomes)}
+    own = (known_outcomes(status, kept, id_) for id_ in ids if module_of(id_) == service.module)
+    starts = [each.first for outcomes in own for each in outcomes if _is_healthy(each)]
+    if not starts:
+        return None
+    covered = {commit for number, commit in approvals.items() if number >= min(starts)}
+    search = _HistorySearch(checkout, service.id, only_served=True)
+    with suppress(CommandError):  # the search without evidence reports it
+        for config in _deployed_configs(checkout, service, status):
+            if config.commits[0] not in covered or search.add(config):
+                break
+    return search if search.previous or search.returned_to else None
+
+
 def _search_history(checkout: Checkout, service: Assignment, status: MeshStatus | None) -> _HistorySearch:
     """Return a search that has found `previous` or `returned_to`. Raises CommandError."""
-    search = _HistorySearch(checkout, service.id)
+    search = _HistorySearch(checkout, service.id, only_served=False)
     try:
         for config in _deployed_configs(checkout, service, status):
             if search.add(config):
@@ -189,21 +262,40 @@ def _deployed_configs(
     checkout: Checkout, service: Assignment, status: MeshStatus | None
 ) -> Iterator[_DeployedConfig]:
     """Yield the service's deployed configurations, newest first. Always ends by raising CommandError."""
-    outcomes = _outcomes_by_commit(checkout, service.id, status)
-    commits = list(outcomes)
-    paths = config_paths(checkout.mesh, service)
-    changes = set(distinct_versions(checkout.folder, commits, paths))
-    starts = [index for index, commit in enumerate(commits) if commit in changes]
-    for start, end in zip(starts, [*starts[1:], None], strict=False):
-        alike = commits[start:end]
-        outcome = next(filter(None, map(outcomes.get, alike)), None)
-        is_rollback = end is not None and _has_rollback(checkout, f"{commits[end]}..{alike[-1]}", paths)
-        yield _DeployedConfig(_version_at(checkout, service, alike[0]), alike, outcome, is_rollback)
+    commits, ran_as = list(_outcomes_by_commit(checkout, service.id, None)), service.id
+    newest: dict[ConfigOutcome, EarlierVersion] = {}
+    while commits:  # once for each node on which the service has run
+        outcomes = _outcomes_by_commit(checkout, ran_as, status)
+        paths = [*config_paths(checkout.mesh, service), assignment_path(ran_as)]
+        changes = set(distinct_versions(checkout.folder, commits, paths))
+        starts = [index for index, commit in enumerate(commits) if commit in changes]
+        for start, end in zip(starts, [*starts[1:], None], strict=False):
+            alike = commits[start:end]
+            version = _version_at(checkout, service, alike[0])
+            if version.ran_as != ran_as:
+                commits, ran_as = commits[start:], version.ran_as
+                break
+            outcome = next(filter(None, map(outcomes.get, alike)), None)
+            if outcome and _was_missed(version, newest.setdefault(outcome, version), service):
+                outcome = None
+            is_rollback = end is not None and _has_rollback(checkout, f"{commits[end]}..{alike[-1]}", paths)
+            yield _DeployedConfig(version, alike, outcome, is_rollback)
+        else:
+            break
     if checkout.resolve()[1]:
         raise RefusedError("the mesh has problems that this rollback cannot fix", "gitmesh check")
     if git_output(checkout.folder, "rev-parse", "--is-shallow-repository") == "true":
         raise CommandError("this shallow clone lacks the earlier deployments", "git fetch --unshallow")
     raise _no_earlier_error(service)
+
+
+def _was_missed(version: EarlierVersion, judged: EarlierVersion, service: Assignment) -> bool:
+    """Return whether the outcome of `judged` only spans `version`, which was undone before any pull."""
+    if version is judged:
+        return False
+    (before, old_refusals), (after, new_refusals) = version.restored.resolve(), judged.restored.resolve()
+    planned = () if old_refusals or new_refusals else plan_mesh(before, after).nodes.get(service.node, ())
+    return any(each.assignment == service.id and each.steps for each in planned)
 
 
 def _has_rollback(checkout: Checkout, commits: str, paths: Sequence[str]) -> bool:
@@ -212,33 +304,48 @@ def _has_rollback(checkout: Checkout, commits: str, paths: Sequence[str]) -> boo
     return any(each.startswith((ROLLBACK_TITLE, _TITLE_IN_0_4)) for each in titles.splitlines())
 
 
+def _deploy_branch(checkout: Checkout) -> tuple[KeptOutcomes, Mapping[int, str]]:
+    """Return the kept outcomes, and the deployed commits by approval."""
+    tip = git_output(
+        checkout.folder, "rev-parse", f"refs/remotes/origin/{checkout.mesh.branch}", "origin/main"
+    )
+    return _read_deploy_branch(checkout.folder, checkout.mesh.branch, tip)
+
+
+@lru_cache(maxsize=1)  # each step of the search asks
+def _read_deploy_branch(
+    folder: Path, branch: str, _tips: str | None
+) -> tuple[KeptOutcomes, Mapping[int, str]]:
+    return kept_outcomes(folder, f"refs/remotes/origin/{branch}"), deployed_commits(folder, branch)
+
+
 def _outcomes_by_commit(
     checkout: Checkout, id_: str, status: MeshStatus | None
 ) -> dict[str, ConfigOutcome | None]:
     """Return every deployed commit, newest first, with the service's latest known outcome there."""
-    approvals = deployed_commits(checkout.folder, checkout.mesh.branch)
-    reported = _reported_outcomes(status, id_, approvals) if status else ()
-    known = [each for each in reported if each.result is not ConfigResult.UNKNOWN]
+    kept, approvals = _deploy_branch(checkout)
+    reported = known_outcomes(status, kept, id_) + (
+        _current_failure(status, id_, approvals) if status else []
+    )
+    known = [each for each in reversed(reported) if each.result is not ConfigResult.UNKNOWN]
     found: dict[str, ConfigOutcome | None] = {}
     for number, commit in approvals.items():
         found[commit] = found.get(commit) or outcome_of_approval(known, number)
     return found
 
 
-def _reported_outcomes(status: MeshStatus, id_: str, approvals: Mapping[int, str]) -> Sequence[ConfigOutcome]:
-    """Return the node's list. Before format 0.5.0, only a failure of the deployed commit is known."""
+def _current_failure(status: MeshStatus, id_: str, approvals: Mapping[int, str]) -> list[ConfigOutcome]:
+    """Return any failure of the deployed commit, which is all that a node reports before format 0.5.0."""
     node = node_running(status, id_)
-    if node is None:
-        return ()
-    if id_ in node.outcomes:
-        return node.outcomes[id_]
+    if node is None or id_ in node.outcomes:
+        return []
     reason = change_failure(status, node, id_)
     numbers = [number for number, commit in approvals.items() if commit == status.commit]
     return [ConfigOutcome(each, each, ConfigResult.FAILED, status.now, reason) for each in numbers if reason]
 
 
 def _repeat_notes(service: Assignment, search: _HistorySearch) -> list[str]:
-    undone = search.previous or search.failed[0]
+    undone = search.previous or (search.failed or search.unconfirmed)[0]
     further = (
         _command_for(service, search.older) if search.older else f"gitmesh rollback {service.id} --to COMMIT"
     )
@@ -253,19 +360,15 @@ def _command_for(service: Assignment, config: _DeployedConfig) -> str:
 
 
 def _version_at(
-    checkout: Checkout, service: Assignment, revision: str, *, across_moves: bool = False
+    checkout: Checkout, service: Assignment, revision: str, *, any_identity: bool = False
 ) -> EarlierVersion:
+    """Return the service's version at `revision`, even if it ran on another node then."""
     earlier, mesh = open_mesh(checkout.folder, revision, like=checkout), checkout.mesh
     if service.id in earlier.mesh.assignments:
         return EarlierVersion(earlier, with_earlier_config(checkout, earlier, service), service.id)
     for each in earlier.assignments_of(service.module):
-        if each.id not in mesh.assignments and (across_moves or each.node in mesh.nodes):
-            if not across_moves:
-                raise RefusedError(
-                    f"{service.id} ran on {each.node} before, and a rollback does not move services\n"
-                    f"to run an earlier configuration on {service.node}, pass --to COMMIT",
-                    f"gitmesh move {service.id} {each.node}",
-                )
+        is_same = any_identity or identity_of(each, None) == identity_of(service, None)
+        if is_same and each.id not in mesh.assignments:
             moved = _as_if_moved(earlier, each, checkout, service)
             if service.id in moved.mesh.assignments:
                 return EarlierVersion(moved, with_earlier_config(checkout, moved, service), each.id)

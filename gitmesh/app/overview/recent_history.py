@@ -16,9 +16,10 @@ from msgspec.structs import replace
 
 from gitmesh import __version__, fsops
 from gitmesh.app.status.service_history import ServiceHistory
-from gitmesh.assess.history import HistoryEntry
+from gitmesh.assess.history import HistoryEntry, with_outcomes
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.record import Record
+from gitmesh.repo.git.kept_outcomes import kept_outcomes
 from gitmesh.report.web.model import MAX_HISTORY
 
 
@@ -46,7 +47,7 @@ def recent_history(cache: Path, tip: str, approval: int, record: Record) -> Sequ
         for each in saved.entries
         if module_of(each.service) in names
     ]
-    entries = list(_latest([*new, *old]))
+    entries = with_outcomes(_latest([*new, *old]), None, kept_outcomes(cache, tip))
     with suppress(OSError):  # the next run reads these deployments again
         fsops.write(file, msgspec.json.encode(_SavedHistory(__version__, approval, entries)))
     return entries

@@ -17,6 +17,7 @@ from gitmesh.app.workspace.local_git import git_output
 from gitmesh.assess.history import HistoryEntry, with_outcomes
 from gitmesh.core.model.replicas import lead_of
 from gitmesh.repo.git.approved_commit import approved_commit
+from gitmesh.repo.git.kept_outcomes import kept_outcomes
 
 
 class HistoryPage(Struct, frozen=True):
@@ -36,13 +37,16 @@ def read_history(repo: Path | None, name: str | None, limit: int) -> HistoryPage
         if checkout.fetch_failed:
             raise CommandError("origin could not be fetched, and this clone has no deployments", "git fetch")
         raise CommandError("the mesh is not deployed yet", "gitmesh sync")
-    history = ServiceHistory(checkout.folder, f"refs/remotes/origin/{checkout.mesh.branch}", checkout.record)
+    tip = f"refs/remotes/origin/{checkout.mesh.branch}"
+    history = ServiceHistory(checkout.folder, tip, checkout.record)
     name = name and lead_of(checkout.mesh, name)
     wanted = history.entries(lambda id_: name is None or bool(matching_ids(name, [id_])))
     found = list(islice(wanted, limit + 1))
     if name is not None and not found:
         select_ids(name, checkout.mesh.assignments, "service", fix="gitmesh history")
-    entries = with_outcomes(map(history.with_commits, found[:limit]), status)
+    entries = with_outcomes(
+        map(history.with_commits, found[:limit]), status, kept_outcomes(checkout.folder, tip)
+    )
     _warn_about_gaps(checkout, has_reports=status is not None)
     return HistoryPage(entries, has_more=len(found) > limit)
 

@@ -165,7 +165,8 @@ class ServiceHistory:
         names = [f"{approval.at}:nodes/{node_of(id_)}/declaration.json" for id_ in edited]
         for id_, blob in zip(edited, files_at(self._repo, names), strict=True):
             if spec := _assignments_in(blob).get(id_):
-                yield _entry(approval, id_, HistoryEvent.CHANGED, _decode(spec, _ServiceConfig))
+                entry = _entry(approval, id_, HistoryEvent.CHANGED, _decode(spec, _ServiceConfig))
+                yield replace(entry, is_request=True)
 
 
 def _concerns(path: str, name: str, source: str) -> bool:

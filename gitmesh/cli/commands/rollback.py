@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -32,8 +33,8 @@ if TYPE_CHECKING:
 def rollback(service: str, *, to: str | None, repo: Path | None, form: str) -> None:
     """Return a service to its previous configuration.
 
-    Restores the settings and the module that were deployed before the service's last change, and shows the
-    plan. Configurations that are known to have failed are skipped. Changes to other services stay. If a
+    Restores the last earlier settings and module that are known to have served, and shows the plan. If there
+    are none, it warns and takes the last ones that have not failed. Changes to other services stay. If a
     shared file affects them, or the data may not suit the earlier image, the command asks first.
 
     Data, secret values, moves and stops are never rolled back. To reset the data too, use `gitmesh restore`.
@@ -72,20 +73,23 @@ def rollback(service: str, *, to: str | None, repo: Path | None, form: str) -> N
             "others": planned.others,
             "warnings": planned.cautions,
             "skipped": [{"commit": each.commit, "reason": each.reason} for each in planned.skipped],
+            "unconfirmed": planned.unconfirmed,
+            "served": planned.has_served,
         }
         save_and_print(planned.edit, form, {"rollback": summary})
 
 
 def _print_plan(planned: Rollback, checkout: Checkout) -> None:
-    from gitmesh.app.edits.rollback import describe_commit
+    from gitmesh.app.edits.rollback import describe_config
     from gitmesh.cli.output.refusals import print_warnings
     from gitmesh.report.plans.plan import as_text
 
-    change = planned.change
+    change, describe = planned.change, partial(describe_config, checkout, planned.service)
     for each in planned.skipped:
-        click.echo(safe(f"skipping {describe_commit(checkout, each.commit)}, which failed: {each.reason}"))
-    target = describe_commit(checkout, planned.commit)
-    click.echo(safe(f"{planned.service} returns to its configuration at {target}"))
+        click.echo(safe(f"skipping {describe(each.commit)}, which failed: {each.reason}"))
+    for commit in planned.unconfirmed:
+        click.echo(safe(f"skipping {describe(commit)}, which is not known to have served"))
+    click.echo(safe(f"{planned.service} returns to its configuration at {describe(planned.commit)}"))
     if not change_options().plans_later:
         click.echo(as_text(change.plan, "", verbose=False))
     if planned.is_serving_previous:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from gitmesh.core.model import codec
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
+from gitmesh.core.model.frozen_text import SECRET_PART
 from gitmesh.core.model.health import AssignmentHealth
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.service_outcomes import (
@@ -46,6 +47,8 @@ class _LoggedConfig(Struct, frozen=True):
     is_stable: bool = False
     """Whether it became the node's rollback target. A later failure is an outage, and is not recorded."""
     disposable: bool = False
+    secrets: str = ""
+    """A digest of the versions of the secrets with which it was healthy."""
 
     def with_result(self, result: ConfigResult, now: int, reason: Reason | None = None) -> _LoggedConfig:
         if self.is_stable or self.outcome.result is result:
@@ -100,6 +103,8 @@ def record_outcomes(
             log[-1] = replace(log[-1], digest=version.digest).with_serving(summary.outdated_tags.get(id_))
             reason = failure_reason(_conditions_of(version, summary, conditions))
             _judge(log, histories.get(id_), reason, bundle, now)
+            if not reason and _works(histories.get(id_), version):
+                _add_working_secrets(log, version, approval, now)
         if log:
             after[module_of(id_)] = tuple(log[-MAX_OUTCOMES:])
     after |= _departed_logs(before, after)
@@ -134,6 +139,24 @@ def _add_approval(log: list[_LoggedConfig], spec: AssignmentSpec, approval: int,
     else:
         outcome = ConfigOutcome(approval, approval, ConfigResult.UNKNOWN, now)
         log.append(_LoggedConfig(config, outcome, disposable=spec.disposable))
+
+
+def _works(history: RunHistory | None, version: FilledAssignment) -> bool:
+    stands = history.stands if history else None
+    return stands is not None and (stands.state, stands.digest) == (AssignmentHealth.WORKS, version.digest)
+
+
+def _add_working_secrets(
+    log: list[_LoggedConfig], version: FilledAssignment, approval: int, now: int
+) -> None:
+    """Repeat a healthy entry once it works with a new secret. A failing secret taints no configuration."""
+    marks = ({**each.marks.frame, **each.marks.content} for each in version.containers.values())
+    versions = sorted(each for parts in marks for each in parts.items() if each[0].startswith(SECRET_PART))
+    secrets, last = hashlib.sha256(repr(versions).encode()).hexdigest() if versions else "", log[-1]
+    is_new = last.secrets not in ("", secrets) and last.outcome.first < approval
+    if is_new and last.outcome.result is ConfigResult.HEALTHY:
+        log.append(replace(last, outcome=ConfigOutcome(approval, approval, ConfigResult.HEALTHY, now)))
+    log[-1] = replace(log[-1], secrets=secrets)
 
 
 def _with_own_files(container: ContainerSpec) -> ContainerSpec:

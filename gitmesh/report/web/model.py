@@ -47,7 +47,7 @@ class MeshSnapshot(Struct, frozen=True, kw_only=True):
     record: Record
     changes: Sequence[DeployedChange]
     history: Sequence[HistoryEntry] = ()
-    """The latest entries of each deployed service, newest first and without outcomes."""
+    """The latest entries of each deployed service, newest first and without the reported outcomes."""
     resolution: Resolution | None
     """None if the deployed commit is no longer on main."""
     active: Sequence[str]

@@ -146,7 +146,7 @@ class SiteRenderer:
         self._history: dict[str, list[HistoryEntry]] = defaultdict(list)
         self.outcomes: dict[str, Counter[str]] = defaultdict(Counter)
         """The number of changed services with each outcome, by deployed commit."""
-        for entry in with_outcomes(snapshot.history, self.status):
+        for entry in with_outcomes(snapshot.history, self.status, {}):
             self._history[module_of(entry.service)].append(entry)
             self.outcomes[entry.commit][entry.outcome] += 1
         pages = (f"{folder}/{name}.html" for folder in PAGE_FOLDERS for name in getattr(self, folder))

@@ -317,3 +317,93 @@ def test_status_of_a_site_leads_to_its_requests(world):
     for names, has_pointer in ((["gitea"], True), (["web"], False), (["athens"], False), ([], False)):
         text = gitmesh("status", *names, "--repo", world.mesh).stdout
         assert text and ("gitmesh logs gitea --requests --errors" in text) == has_pointer
+
+
+def test_rollback_skips_what_no_node_has_run(world):
+    release(world, 1)
+    write_version(world, 2)
+    commit_as(world, "Ada", "Release v2")
+    deploy(world)
+    settle(world)
+    good = deploy(world, "set gitea env.A=1")
+    settle(world)
+    write_version(world, 3)
+    never_run = deploy(world)
+    deploy(world, "set web env.A=1")
+    summary = roll_back(world, "web")["rollback"]
+    assert (summary["to"], summary["unconfirmed"], summary["served"]) == (good, [never_run], True)
+    git(world.mesh, "checkout", ".")
+    assert "Release v2" in gitmesh("rollback", "web", "--repo", world.mesh).stdout
+
+    deploy(world)
+    settle(world)
+    assert [each["outcome"] for each in history(world, "web")][:4] == [
+        "healthy",
+        "unknown",
+        "unknown",
+        "healthy",
+    ]
+    roll_back(world, "web --yes")
+    assert not changed_since(world, good)
+
+
+def test_a_change_that_only_reaches_a_provider_counts_as_served(world):
+    write_version(world, 1, more="requires: {database: {module: postgres-database}}\n")
+    commits = []
+    for limit in (10, 20, 30):
+        commits.append(deploy(world, f"set web database.connections={limit}"))
+        for _ in range(3):
+            world.round(world.pass_time(150))
+    summary = roll_back(world, "web")["rollback"]
+    assert (summary["to"], summary["served"]) == (commits[1], True)
+
+
+def test_rollback_says_if_its_target_has_not_served(world):
+    write_version(world, 1)
+    first = deploy(world)
+    release(world, 2)
+    done = gitmesh("rollback", "web", "--format=json", "--repo", world.mesh)
+    summary = validated_json("edited", done)["rollback"]
+    assert (summary["to"], summary["served"]) == (first, False) and "warning" in done.stderr
+
+
+@pytest.mark.rule("G6")
+def test_outcomes_survive_a_revocation_and_a_move(world):
+    (world.mesh / "assignments/athens/gitea.yaml").unlink()
+    good, bad = release(world, 1), release(world, 2, "bad")
+    write_version(world, 3)
+    deploy(world)
+    deploy(world, "node revoke athens --lost")
+    expected = ["unknown", "failed", "healthy"]
+    assert [each["outcome"] for each in history(world, "web")] == expected
+
+    deploy(world, "move web delphi")
+    world.send("refs/gitmesh/report/athens", None)
+    entries = history(world, "web")
+    assert [each["outcome"] for each in entries[1:]] == expected
+    assert [each.as_json() for each in SiteRenderer(snapshot_of(world)).history_of("web@delphi")] == entries
+    summary = roll_back(world, "web --yes")["rollback"]
+    assert (summary["to"], summary["served"], summary["skipped"][0]["commit"]) == (good, True, bad)
+    assert changed_since(world, "HEAD") == ["modules/web/module.yaml"]
+
+
+def test_a_rotation_keeps_its_outcome(world):
+    database = "requires: {database: {module: postgres-database}}\n"
+    login = "${database:user} ${database:database} ${database:host} ${database:port} ${database:password}"
+    password = f"good, LOGIN: {{file: '{login}'}}"
+
+    def run_rounds():
+        for _ in range(5):
+            world.round(world.pass_time(150))
+
+    write_version(world, 1, password, database)
+    deploy(world)
+    run_rounds()
+    deploy(world, "rotate web@athens.database")
+    run_rounds()
+    write_version(world, 2, password, database)
+    deploy(world)
+    assert columns(history(world, "web"), "event", "outcome")[1:] == [
+        ("secret", "healthy"),
+        ("added", "healthy"),
+    ]

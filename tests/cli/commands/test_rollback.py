@@ -22,6 +22,7 @@ from tests.world import DATABASE, World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 GITEA, MODULE = "assignments/athens/gitea.yaml", "modules/gitea/module.yaml"
+WITHOUT_REPORTS = {"others": [], "warnings": [], "skipped": [], "unconfirmed": [], "served": False}
 WEB = "modules/web/module.yaml"
 WEB_MODULE = f"""\
 module: web
@@ -87,7 +88,7 @@ def test_a_merge_is_undone_for_one_service_only(world: World, style: str) -> Non
     world.edit("mesh.yaml", ["timezone"], "Europe/Athens")
     world.write(MODULE, f"# reviewed\n{(world.mesh / MODULE).read_text()}")
     deploy(world)
-    assert roll_back(world)["rollback"] == {"to": good, "others": [], "warnings": [], "skipped": []}
+    assert roll_back(world)["rollback"] == {"to": good, **WITHOUT_REPORTS}
     assert changed_since(world, good) == ["assignments/sparta/postgres.yaml", "mesh.yaml", MODULE]
     deploy(world)
 
@@ -95,7 +96,7 @@ def test_a_merge_is_undone_for_one_service_only(world: World, style: str) -> Non
 def test_connection_settings_are_undone_instead_of_an_older_change(world: World) -> None:
     good = deploy(world, "set gitea@athens env.A=1 connects=node:athens:22")
     deploy(world, "set gitea@athens outbound=none connects=node:athens:25")
-    assert roll_back(world)["rollback"] == {"to": good, "others": [], "warnings": [], "skipped": []}
+    assert roll_back(world)["rollback"] == {"to": good, **WITHOUT_REPORTS}
     assert not changed_since(world, good)
 
 
