@@ -30,8 +30,8 @@ class Hint(Struct, frozen=True):
 
 def drop_replica_command(lead: str, replicas: Iterable[str], node: str) -> str:
     """Return the command that leaves `lead` with its `replicas` on all nodes but `node`."""
-    others = ",".join(sorted(set(replicas) - {node})) or "''"
-    return f"gitmesh assign {lead} --replicas {others}"
+    others = ",".join(sorted(set(replicas) - {node}))
+    return f"gitmesh set {lead} replicas={others}"
 
 
 def revoke_lost_command(node: str) -> str:

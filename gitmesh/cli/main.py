@@ -195,6 +195,7 @@ _SETUP = ("to set up a server", "gitmesh help start")
 _SHELL = ("to open a shell in a container", "gitmesh exec NAME")
 _SHOW = ("to show the settings that a service runs with", "gitmesh show NAME")
 _VARIABLES = (
+    ("to list a service's settings", "gitmesh set NAME"),
     ("to set an environment variable", "gitmesh set NAME env.KEY VALUE"),
     *_SECRETS[:2],
     _SHOW,
@@ -252,7 +253,7 @@ HINTS: dict[str, Sequence[tuple[str, str]]] = {
     ],
     "scale": [
         ("to change a service's limits", "gitmesh set NAME limits.memory=1g limits.cpus=2"),
-        ("to run more copies on other nodes", "gitmesh assign NAME --replicas NODE,NODE"),
+        ("to run more copies on other nodes", "gitmesh set NAME replicas=NODE,NODE"),
     ],
     "secret": _SECRETS,
     "secrets": _SECRETS,
@@ -368,6 +369,8 @@ class Commands(click.Group):
             rows = []
             for name in commands:
                 command = self.get_command(ctx, name)
+                if command and command.hidden:
+                    continue
                 # No limit: a narrow terminal wraps the summary instead of truncating it.
                 rows.append((name.ljust(width), command.get_short_help_str(sys.maxsize) if command else ""))
             with formatter.section(title):

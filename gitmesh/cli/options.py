@@ -32,7 +32,7 @@ repo_option = click.option(
     "--repo",
     callback=remember_repo_context,
     type=click.Path(path_type=Path, exists=True, file_okay=False),
-    help="Path to the mesh repository. Default: the repository that contains the current directory.",
+    help="Path to the mesh repository. Default: the mesh of the current directory or application.",
 )
 
 credentials_option = click.option(

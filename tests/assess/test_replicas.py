@@ -322,9 +322,9 @@ def test_a_lost_lead_stops_nothing_and_is_replaced_by_a_replica():
     assert [each for each in move_steps(loss) if each.startswith("gitmesh")] == [
         "gitmesh node revoke delphi --lost",
         "gitmesh move caddy@delphi athens",
-        "gitmesh assign caddy@athens --replicas ''",
+        "gitmesh set caddy@athens replicas=",
         "gitmesh move shop@delphi athens",
-        "gitmesh assign shop@athens --replicas sparta",
+        "gitmesh set shop@athens replicas=sparta",
     ]
 
 

@@ -47,7 +47,7 @@ def test_the_full_help_lists_every_command() -> None:
     assert done.exit_code == 0
     for title, commands in COMMANDS.items():
         assert f"{title}:" in done.output
-        assert all(f"\n  {name} " in done.output for name in commands)
+        assert all((f"\n  {name} " in done.output) == (name != "unassign") for name in commands)
     assert "75 stale" in done.output
 
 

@@ -122,7 +122,7 @@ def _assignment_file(checkout: Checkout, removed: RemovedApplication, id_: str) 
         raise CommandError(f"`{node_of(id_)}` is not an active node", f"gitmesh restore {module}@NODE")
     if (path := assignment_path(id_)) in checkout.files:
         raise CommandError(
-            f"{id_} now names another application\nunassign it first, or commit an assignment on "
+            f"{id_} now names another application\nremove it first, or commit an assignment on "
             f"another node with `as: {removed.identity}` and restore that"
         )
     with edit_errors(path):

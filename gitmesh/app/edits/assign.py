@@ -132,7 +132,7 @@ def _separate_service_notes(checkout: Checkout, module: Module, node: str) -> li
         return []
     return [
         f"this service shares no data or host name with {others[0].id}; for a copy that does, undo this and "
-        f"run: gitmesh assign {module.name} --replicas {node}"
+        f"run: gitmesh set {module.name} replicas+={node}"
     ]
 
 
@@ -288,7 +288,7 @@ def _check_single_lead(checkout: Checkout, module: Module, node: str, options: A
     nodes = sorted({*(typed or lead.replicas), node} - {lead.node})
     raise UsageError(
         f"{problem}; nothing was written\nif you meant to run more copies of it:",
-        shlex.join(("gitmesh", "assign", lead.id, "--replicas", ",".join(nodes))),
+        shlex.join(("gitmesh", "set", lead.id, f"replicas={','.join(nodes)}")),
     )
 
 
@@ -303,12 +303,12 @@ def _put_replicas(draft: AssignmentDraft, lead: str, text: str) -> None:
         if node.isdigit() and node not in draft.checkout.mesh.nodes:
             others = sorted(draft.checkout.mesh.nodes.keys() - {lead})
             raise UsageError(
-                "--replicas takes the nodes that run more copies, not a number\n"
+                "replicas are the nodes that run more copies, not a number\n"
                 f"other nodes: {first_and_more(others) or 'none; add one with `gitmesh node add`'}"
             )
         check_node_exists(draft.checkout.mesh, node)
     if lead in nodes:
-        raise UsageError(f"`{lead}` already runs the lead\npass only the other nodes to --replicas")
+        raise UsageError(f"`{lead}` already runs the lead\npass only the other nodes as replicas")
     if nodes:
         draft.put(["replicas"], list(nodes))
     else:

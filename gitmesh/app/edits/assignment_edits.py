@@ -10,7 +10,12 @@ from msgspec.structs import replace
 from gitmesh.app.edits.allowances import allow_last_removal
 from gitmesh.app.edits.assignment_draft import AssignmentDraft, draft_edit, open_assignment, spread_notes
 from gitmesh.app.edits.close_previews import close_previews, previews_of
-from gitmesh.app.edits.connection_edits import is_connection_key, set_connections
+from gitmesh.app.edits.connection_edits import (
+    is_connection_key,
+    set_connections,
+    split_entries,
+    without_entries,
+)
 from gitmesh.app.edits.data_notes import final_point_notes, with_data_notes
 from gitmesh.app.edits.file_headings import add_values_headings
 from gitmesh.app.edits.request_edits import rename_in_requests, request_changes
@@ -193,6 +198,8 @@ def set_assignment_value(
     draft, module = open_assignment(checkout, id_)
     if is_connection_key(module, key) and not draft.has_entry("values", key):
         return set_connections(draft, id_, key, value)
+    if _is_replicas_key(module, key):
+        return _set_replicas(checkout, checkout.mesh.assignments[id_], key, value)
     if value is None:
         if not draft.has_entry("values", key):
             check_setting_key(checkout.mesh, module, key)
@@ -202,6 +209,24 @@ def set_assignment_value(
     else:
         draft.put(["values", key], convert(checkout.mesh, module, key, value))
     return _without_unused_secrets(draft_edit(draft, id_), module, key)
+
+
+def _is_replicas_key(module: Module, key: str) -> bool:
+    return key in ("replicas", "replicas+", "replicas-") and key not in module.requires
+
+
+def _set_replicas(checkout: Checkout, lead: Assignment, key: str, value: Json) -> MeshEdit:
+    """Set the nodes of the replicas, or add or drop some if `key` ends in `+` or `-`. None drops them all."""
+    from gitmesh.app.edits.assign import AssignOptions, assign_module  # imported late to keep edits fast
+
+    if value is None and key != "replicas":
+        raise UsageError("--unset drops all replicas", f"gitmesh set {lead.id} replicas-=NODE")
+    nodes = [] if value is None else split_entries(value)
+    if key == "replicas+":
+        nodes += lead.replicas
+    elif key == "replicas-":
+        nodes = without_entries("replicas", lead.replicas, value)
+    return assign_module(checkout, lead.module, lead.node, AssignOptions(replicas=",".join(nodes)))[0]
 
 
 def set_values(

@@ -37,7 +37,7 @@ def set_connections(draft: AssignmentDraft, id_: str, key: str, value: Json) -> 
         draft.put([name], [])
     elif key.endswith("-"):
         current = assignment.connects if name == "connects" else assignment.outbound or ()
-        draft.put([name], _without_entries(name, current, value))
+        draft.put([name], without_entries(name, current, value))
     else:
         entries = _valid_entries(mesh, name, value)
         if key == "connects+":
@@ -74,14 +74,14 @@ def _uses_external_sign_on(checkout: Checkout, id_: str) -> bool:
     return False
 
 
-def _split_entries(value: Json) -> list[str]:
+def split_entries(value: Json) -> list[str]:
     """Return the items of a list, or of text with commas."""
     items = value if isinstance(value, list) else str(value).strip("[]").split(",")
     return [str(each).strip() for each in items]
 
 
-def _without_entries(name: str, current: Sequence[str], value: Json) -> list[str]:
-    removed = _split_entries(value)
+def without_entries(name: str, current: Sequence[str], value: Json) -> list[str]:
+    removed = split_entries(value)
     for entry in removed:
         if entry not in current:
             raise UsageError(f"`{name}` has no entry `{entry}`; its entries: {', '.join(current) or 'none'}")
@@ -89,7 +89,7 @@ def _without_entries(name: str, current: Sequence[str], value: Json) -> list[str
 
 
 def _valid_entries(mesh: Mesh, name: str, value: Json) -> list[str]:
-    entries = _split_entries(value)
+    entries = split_entries(value)
     for entry in entries:
         if not entry:
             hint = f"to remove the key, pass --unset {name}"

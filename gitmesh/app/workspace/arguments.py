@@ -83,7 +83,7 @@ def _refuse_replica(mesh: Mesh, id_: str) -> None:
     if (lead := lead_of(mesh, id_)) != id_:
         raise UsageError(
             f"{id_} is a replica of {lead}, and this command applies to all copies\n"
-            f"pass `{module_of(id_)}` without a node, or change the nodes with `gitmesh assign --replicas`"
+            f"pass `{module_of(id_)}` without a node, or change the nodes with its setting `replicas`"
         )
 
 
@@ -307,8 +307,8 @@ def _setting_schema(mesh: Mesh, module: Module, key: str) -> Schema:
         )
     if key == "replicas":
         raise UsageError(
-            "`replicas` lists the nodes that run more copies, and `assign` sets it",
-            f"gitmesh assign {module.name} --replicas NODE,NODE",
+            "`replicas` lists the nodes that run more copies of one service",
+            f"gitmesh set {module.name} replicas=NODE,NODE",
         )
     if key == "isolation":
         raise UsageError("`isolation` applies to the whole mesh; set it in mesh.yaml")

@@ -30,7 +30,9 @@ def _complete(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[s
         command: click.Command | None = root.command
         for name in typed:
             command = command.get_command(root, name) if isinstance(command, click.Group) else None
-        words = command.list_commands(root) if isinstance(command, click.Group) else []
+        words = []
+        if isinstance(command, click.Group):
+            words = [each.value for each in command.shell_complete(root, "")]
         words += [] if typed else [_LIST, *topics()]
     return [each for each in words if each.startswith(incomplete)]
 

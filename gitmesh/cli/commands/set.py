@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import json
+import re
+import shlex
 from copy import copy
 from itertools import takewhile
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -12,16 +16,17 @@ from gitmesh.app.edits.assignment_edits import ineffective_unset_warning, set_va
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.arguments import require_assignment, whole_module
 from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.cli import completers
 from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.prompts import read_secret_input
+from gitmesh.cli.output.prompts import is_interactive, read_secret_input
 from gitmesh.core.model.wording import closest_match
+from gitmesh.text.safe import safe
 
 _FROM_FILE = "to load a .env file, pass --from-file FILE"
-
-
+_OPTION_NAME = re.compile("--[a-z][a-z-]{0,23}")
 _LATER_OPTIONS = ("--sync", "--no-sync", "--dry-run", "--yes", "-y", "--wait")
 
 
@@ -41,10 +46,19 @@ class _TakesDashedValues(click.Command):
         if ctx.resilient_parsing or ctx.params["from_file"]:
             return rest
         if not ctx.params["words"]:
-            ctx.fail("Missing argument 'KEY=VALUE...', or the option --from-file.")
+            if any(ctx.params[each] for each in ("unset", "secret", "sync", "pr")):
+                ctx.fail("Missing argument 'KEY=VALUE...', or the option --from-file.")
+            return rest
         del ctx.params["from_file"]  # the parameters identify an uncommitted edit of an earlier release
         self._check_dashed_values(ctx, words)
         return rest
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """List the settings if there is nothing to set. That is no edit, so it needs no plan or question."""
+        if ctx.params["words"] or ctx.params["from_file"]:
+            return super().invoke(ctx)
+        with report_errors_as(ctx.params["form"]):
+            return _list_settings(**ctx.params)
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
         params = [copy(each) for each in super().get_params(ctx)]
@@ -75,12 +89,18 @@ class _TakesDashedValues(click.Command):
             click.echo(f"warning: {warning}", err=True)
 
         options = [name for each in self.get_params(ctx) for name in each.opts if name.startswith("-")]
-        for value in values:
-            is_dashed = value.startswith("-") and value in unescaped
-            if is_dashed and (meant := closest_match(value, options, cutoff=0.8)):
-                if not is_released_form:
-                    ctx.fail(f"No such option. Did you mean {meant}? If it is a value, write KEY=VALUE.")
-                click.echo(f"warning: the word after KEY is its value, not the option {meant}", err=True)
+        for value in (each for each in values if each.startswith("-") and each in unescaped):
+            meant, name = closest_match(value, options, cutoff=0.8), value.partition("=")[0]
+            if not (meant or value.startswith("--")):
+                continue
+            shown = f" {name}" if _OPTION_NAME.fullmatch(name) else ""  # anything else may be a secret
+            guess = f" Did you mean {meant}?" if meant else ""
+            if not (is_released_form if meant else takes_value and len(values) == 1):
+                ctx.fail(f"No such option{shown}.{guess} If it is a value, write KEY=VALUE.")
+            warning = f"the word{shown} after KEY is its value, not an option.{guess}"
+            click.echo(f"warning: {warning}", err=True)
+            if is_interactive() and params["form"] == "text" and not params["yes"]:
+                click.confirm("Set it as the value?", abort=True, err=True)
 
 
 @click.command(
@@ -135,6 +155,8 @@ def set_value(
 ) -> None:
     """Set a service's values, variables and secrets.
 
+    Without KEY, lists the current settings as KEY=VALUE, and only the names of secrets.
+
     KEY is a requirement, such as `workers`, or one of its parameters, such as `web.name`. Unless KEY expects
     a string, VALUE is parsed as YAML, so 4 is a number and true is a boolean. Separate the items of a list
     with commas. If any value is invalid, none is written. --secret and --unset take one KEY without a value.
@@ -151,8 +173,9 @@ def set_value(
     all of them with --secret, and skips the variables that the module already sets. It prints no value.
 
     `connects` lists what the service may reach besides its providers, such as `gitea`, `postgres:sql` or
-    `node:athens:22`. `outbound` limits traffic that leaves the mesh: `none`, `any` or address ranges. To
-    add or remove entries, write `+=` or `-=`, as in `connects+=gitea`.
+    `node:athens:22`. `outbound` limits traffic that leaves the mesh: `none`, `any` or address ranges.
+    `replicas` lists the other nodes that run a copy. To add or remove entries, write `+=` or `-=`, as in
+    `replicas+=sparta`.
 
     With --environment, --label or --mesh, the value is shared and written to values/NAME.yaml. A service uses
     its own value, or else its environment's, its label's or the mesh's, in that order.
@@ -164,13 +187,7 @@ def set_value(
                 "gitmesh set NAME env.KEY --secret < FILE  # if the whole file is one secret",
             )
         values = {} if from_file else _parse_values(words, unset=unset, secret=secret)
-        if for_mesh and label is not None:
-            raise UsageError("--mesh and --label cannot be combined")
-        if environment is not None and (for_mesh or label is not None):
-            raise UsageError("--environment cannot be combined with --mesh or --label")
-        checkout = open_to_edit(repo)
-        shared = for_mesh or label is not None or environment is not None
-        owner = whole_module(checkout, assignment) if shared else require_assignment(checkout, assignment).id
+        checkout, owner = _open_owner(repo, assignment, for_mesh, label, environment)
         if from_file:
             from gitmesh.app.keys.variable_file import VariableScope, load_variable_file
             from gitmesh.cli.output.loaded_variables import save_loaded_variables
@@ -198,6 +215,65 @@ def set_value(
         if unset and (warning := ineffective_unset_warning(edit, words[0])):
             click.echo(warning, err=True)
         save_and_print(edit, form)
+
+
+def _open_owner(
+    repo: Path | None, assignment: str, for_mesh: bool, label: str | None, environment: str | None
+) -> tuple[Checkout, str]:
+    """Return the mesh, and the ID of the assignment or, for shared values, the name of the module."""
+    if for_mesh and label is not None:
+        raise UsageError("--mesh and --label cannot be combined")
+    if environment is not None and (for_mesh or label is not None):
+        raise UsageError("--environment cannot be combined with --mesh or --label")
+    checkout = open_to_edit(repo)
+    shared = for_mesh or label is not None or environment is not None
+    owner = whole_module(checkout, assignment) if shared else require_assignment(checkout, assignment).id
+    return checkout, owner
+
+
+def _list_settings(
+    *,
+    assignment: str,
+    for_mesh: bool,
+    label: str | None,
+    environment: str | None,
+    repo: Path | None,
+    form: str,
+    **_: Any,
+) -> None:
+    """Print arguments for `set` on standard output, and everything else as comments on standard error."""
+    from msgspec import to_builtins
+
+    from gitmesh.app.edits.current_settings import service_settings, shared_settings
+
+    checkout, owner = _open_owner(repo, assignment, for_mesh, label, environment)
+    mesh = checkout.mesh
+    settings = (
+        service_settings(mesh, owner) if "@" in owner else shared_settings(mesh, owner, label, environment)
+    )
+    if form == "json":
+        listing = {
+            "v": 1,
+            "result": "listed",
+            "changes": [],
+            "refusals": [],
+            "settings": to_builtins(settings),
+        }
+        click.echo(json.dumps(listing))
+        return
+    if not settings:
+        click.echo(f"# {owner} has no settings; to see its defaults: gitmesh explain {owner}", err=True)
+    for each in settings:
+        if each.value is None:
+            click.echo(safe(f"# {each.key} is secret"), err=True)
+        elif not (word := shlex.quote(f"{each.key}={each.value}")).isprintable():
+            click.echo(
+                safe(f"# {each.key} has line breaks or control characters; see --format json"), err=True
+            )
+        else:
+            click.echo(word)
+    if "@" in owner and (shared := [each for each in settings if each.file.startswith("values/")]):
+        click.echo(safe(f"# from {shared[0].file}: {', '.join(each.key for each in shared)}"), err=True)
 
 
 def _parse_values(words: tuple[str, ...], *, unset: bool, secret: bool) -> dict[str, str | None]:

@@ -16,7 +16,7 @@ from gitmesh.cli.commands.remove import confirm_and_remove
 from gitmesh.cli.output.json_errors import report_errors_as
 
 
-@click.command(epilog="Example: gitmesh unassign gitea athens")
+@click.command(hidden=True, epilog="Example: gitmesh unassign gitea athens")
 @click.argument("module", metavar="NAME[@NODE]", shell_complete=completers.services)
 @click.argument("node", required=False, shell_complete=completers.assigned_nodes)
 @edit_options()

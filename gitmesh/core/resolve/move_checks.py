@@ -317,9 +317,9 @@ def _empty_provider_refusal(
 
 def _identity_refusal(assignment: Assignment, old: str, new: str, record: Record) -> Refusal:
     keep = f"to keep the identity, set `as: {old}` in {assignment.at.file}"
-    then = "to start empty, unassign the module and assign it again with `fresh: true`"
+    then = "to start empty, remove the service and assign it again with `fresh: true`"
     if new in record.unassigned:
-        then = f"to reuse the data of `{new}`, unassign the module, deploy, and assign it with `as: {new}`"
+        then = f"to reuse the data of `{new}`, remove the service, deploy, and assign it with `as: {new}`"
     return Refusal(
         Code.IDENTITY_CHANGED,
         assignment.id,

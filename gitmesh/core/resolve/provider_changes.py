@@ -159,11 +159,11 @@ def _in_use_refusal(
                 f"gitmesh assign {module} {node}{hold}",
             ),
             Fix(
-                "then move its consumers to another provider before you unassign it"
+                "then move its consumers to another provider before you remove it"
                 + (", so that their data can be copied first" if data else ""),
                 cost=Cost.NEEDS_DATA_MOVED if data else None,
             ),
-            Fix("or unassign its consumers as well", cost=Cost.STOPS_SERVICE),
+            Fix("or remove its consumers as well", cost=Cost.STOPS_SERVICE),
         ),
         root=f"assignment {provider}",
         missing=() if new else (f"assignments/{node}/{module}.yaml",),

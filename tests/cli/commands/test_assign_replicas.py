@@ -40,6 +40,19 @@ def test_the_option_replaces_the_list_and_other_options_keep_it(mesh):
         assert replicas(mesh) == expected
 
 
+def test_set_adds_and_drops_replicas_with_the_same_guards(mesh):
+    for words, code, expected in (
+        ("replicas=sparta", 0, ("sparta",)),
+        ("replicas+=delphi env.A=1", 0, ("delphi", "sparta")),
+        *((each, 2, ("delphi", "sparta")) for each in ("replicas=2", "replicas+=athens", "replicas-=spatra")),
+        ("replicas-=sparta", 0, ("delphi",)),
+        ("replicas --unset", 0, ()),
+        ("replicas=sparta", 0, ("sparta",)),
+        ("replicas=", 0, ()),
+    ):
+        assert (run(mesh, "set", "shop", *words.split()), replicas(mesh)) == (code, expected), words
+
+
 @pytest.mark.parametrize("typed", ["2", "athens,sparta", "spatra"])
 def test_a_number_the_lead_or_an_unknown_node_changes_nothing(mesh, typed):
     before = (mesh / SHOP).read_bytes()
@@ -75,7 +88,7 @@ def test_a_misplaced_node_adds_no_assignment(mesh, had, command):
 
 
 def test_other_ways_to_scale_point_to_the_right_option(mesh):
-    assert "--replicas" in answer(mesh, "set shop replicas=2")["error"]["command"]
+    assert "replicas=" in answer(mesh, "set shop replicas=2 --mesh")["error"]["command"]
     run(mesh, "assign", "shop", "--replicas", "sparta")
     assert "--instance" in answer(mesh, "assign shop delphi --environment staging")["error"]["command"]
 

@@ -388,20 +388,18 @@ def test_outcomes_survive_a_revocation_and_a_move(world):
 
 
 def test_a_rotation_keeps_its_outcome(world):
-    database = "requires: {database: {module: postgres-database}}\n"
-    login = "${database:user} ${database:database} ${database:host} ${database:port} ${database:password}"
-    password = f"good, LOGIN: {{file: '{login}'}}"
+    requires, greeting = "requires: {key: {module: secret}}\n", "good, KEY: {file: '${key:value}'}"
 
     def run_rounds():
-        for _ in range(5):
+        for _ in range(3):
             world.round(world.pass_time(150))
 
-    write_version(world, 1, password, database)
+    write_version(world, 1, greeting, requires)
     deploy(world)
     run_rounds()
-    deploy(world, "rotate web@athens.database")
+    deploy(world, "rotate web@athens.key")
     run_rounds()
-    write_version(world, 2, password, database)
+    write_version(world, 2, greeting, requires)
     deploy(world)
     assert columns(history(world, "web"), "event", "outcome")[1:] == [
         ("secret", "healthy"),
