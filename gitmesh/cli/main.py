@@ -253,7 +253,7 @@ HINTS: dict[str, Sequence[tuple[str, str]]] = {
     ],
     "scale": [
         ("to change a service's limits", "gitmesh set NAME limits.memory=1g limits.cpus=2"),
-        ("to run more copies on other nodes", "gitmesh set NAME replicas=NODE,NODE"),
+        ("to run more copies on other nodes", "gitmesh set NAME replicas NODE,NODE"),
     ],
     "secret": _SECRETS,
     "secrets": _SECRETS,

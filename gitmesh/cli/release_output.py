@@ -10,6 +10,7 @@ import click
 from msgspec import to_builtins
 
 from gitmesh.app.release.request import ReleaseRequest, ReleaseResult
+from gitmesh.app.workspace.checkout import remembered_meshes
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli.add_output import print_added, print_lines
 from gitmesh.cli.output import sync
@@ -53,7 +54,7 @@ def finish_release(request: ReleaseRequest, released: ReleaseResult, form: str, 
     for warning in released.warnings:  # the build's output has pushed them off the screen
         print_lines(f"warning: {warning}", err=True)
     folder = request.service.folder
-    if not is_finished and not Path.cwd().is_relative_to(folder):
+    if not (is_finished or Path.cwd().is_relative_to(folder) or remembered_meshes(Path()) == [folder]):
         print_lines(f"other commands run in the mesh's clone: cd {shlex.quote(str(folder))}", err=True)
     return outcome.exit_code
 

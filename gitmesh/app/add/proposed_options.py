@@ -6,8 +6,8 @@ The pull request's files cannot show that: they include answers to prompts, and 
 from __future__ import annotations
 
 import hashlib
-import os
 import shlex
+import time
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
@@ -26,7 +26,7 @@ class ProposedOptions(Struct, frozen=True):
 
 def digest_options(name: str, options: object, secrets: Mapping[str, Secret], file: Path | None) -> str:
     """Return a digest that is slow to guess secrets from. A pipe cannot be read twice, so never matches."""
-    content = file and (file.read_bytes() if file.is_file() else os.urandom(16))
+    content = file and (file.read_bytes() if file.is_file() else time.time_ns())
     values = sorted((key, each.reveal()) for key, each in secrets.items())
     rounds = 600_000 if secrets or file else 1
     return hashlib.pbkdf2_hmac(

@@ -220,7 +220,7 @@ def _set_replicas(checkout: Checkout, lead: Assignment, key: str, value: Json) -
     from gitmesh.app.edits.assign import AssignOptions, assign_module  # imported late to keep edits fast
 
     if value is None and key != "replicas":
-        raise UsageError("--unset drops all replicas", f"gitmesh set {lead.id} replicas-=NODE")
+        raise UsageError("--unset drops all replicas\nto drop one, pass replicas-=NODE instead")
     nodes = [] if value is None else split_entries(value)
     if key == "replicas+":
         nodes += lead.replicas

@@ -88,7 +88,7 @@ def test_a_misplaced_node_adds_no_assignment(mesh, had, command):
 
 
 def test_other_ways_to_scale_point_to_the_right_option(mesh):
-    assert "replicas=" in answer(mesh, "set shop replicas=2 --mesh")["error"]["command"]
+    assert "set shop replicas" in answer(mesh, "set shop replicas=2 --mesh")["error"]["command"]
     run(mesh, "assign", "shop", "--replicas", "sparta")
     assert "--instance" in answer(mesh, "assign shop delphi --environment staging")["error"]["command"]
 
