@@ -6,6 +6,7 @@ import gc
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Generator, Iterator
@@ -17,6 +18,8 @@ import pytest
 from click.testing import CliRunner, Result
 from hypothesis import settings
 
+from gitmesh.app.nodes.site import Site
+from gitmesh.assess.expectation import SiteAnswer, SiteProbe
 from gitmesh.repo.git import approved_commit, last_record, tree
 from gitmesh.trust.keys import SealingKey, SigningKey
 from gitmesh.vault.generate import generate_secret
@@ -218,6 +221,21 @@ def _cores_as_before() -> Iterator[None]:
     """Prevent in-process commands from disabling core dumps for later tests."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("gitmesh.host.node.memory.protect_process_memory", lambda: None)
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _no_real_sites() -> Iterator[None]:
+    """Keep the waits from requesting a mesh's public names, unless the test redirects its connections."""
+    connect, visit = socket.create_connection, Site.visit
+
+    def guarded(site: Site, **options: bool) -> SiteProbe:
+        if socket.create_connection is connect:
+            return SiteProbe(SiteAnswer.UNREACHED, f"tests do not request {site.url}")
+        return visit(site, **options)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Site, "visit", guarded)
         yield
 
 

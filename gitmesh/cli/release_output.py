@@ -12,6 +12,7 @@ from msgspec import to_builtins
 from gitmesh.app.release.request import ReleaseRequest, ReleaseResult
 from gitmesh.app.workspace.checkout import remembered_meshes
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.assess.verdict import ChangeState
 from gitmesh.cli.add_output import print_added, print_lines
 from gitmesh.cli.output import sync
 from gitmesh.cli.output.given_options import change_options
@@ -23,12 +24,13 @@ _EXIT_WAITING = 75
 def finish_release(request: ReleaseRequest, released: ReleaseResult, form: str, shown: set[str]) -> int:
     """Print the outcome, after the deployment if main has the release. Return the exit code."""
     outcome = _await_outcome(request, released)
+    is_superseded = outcome.document.get("verdict") == ChangeState.SUPERSEDED
     if form == "json":
         document = {
             "v": 1,
             "result": outcome.document["result"],
             "services": released.services,
-            "image": released.image,
+            "image": None if is_superseded else released.image,
             "commit": request.source.commit,
             "uncommitted": request.source.is_uncommitted,
             "changed": released.is_changed,
@@ -45,9 +47,9 @@ def finish_release(request: ReleaseRequest, released: ReleaseResult, form: str, 
         print_added(released.added, form, shown)
     else:
         click.echo(outcome.text)
-    if released.image:
-        print_lines(f"  {'image':<9} {released.image.partition('@')[0]}")
     is_finished = outcome.exit_code == 0 and not released.pull_request
+    if released.image and (is_finished or released.pull_request):
+        print_lines(f"  {'image' if is_finished else 'proposed':<9} {released.image.partition('@')[0]}")
     if is_finished and not released.added:
         for address in released.addresses:
             print_lines(f"  {'address':<9} {address}")
@@ -76,5 +78,9 @@ def _await_outcome(request: ReleaseRequest, released: ReleaseResult) -> sync.Syn
         if service.pull_request:
             return sync.SyncOutput("no pull request is needed", {"result": "unchanged"}, 0)
     return sync.sync_with_progress(
-        service.folder, released.services, service.wait_minutes, judges_change=True
+        service.folder,
+        released.services,
+        service.wait_minutes,
+        judges_change=True,
+        image=released.image or "",
     )

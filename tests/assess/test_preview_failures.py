@@ -2,12 +2,12 @@
 
 import pytest
 
-from gitmesh.app.waiting.await_deployment import Outcome
-from gitmesh.app.waiting.sync_rounds import Goal, Round, _relevant_causes
+from gitmesh.assess.expectation import Evidence, Expectation
 from gitmesh.assess.notices import problems_in
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.service_facts import ServiceFacts
 from gitmesh.assess.status import MeshStatus, NodeStatus
+from gitmesh.assess.verdict import Outcome, judge
 from gitmesh.cli.output import sync
 from gitmesh.core.model.condition import Condition, Reason, Severity
 
@@ -29,16 +29,22 @@ def test_only_an_ordinary_service_notifies(condition):
     assert not problems_in(Overview.of(status_with(condition))).causes
 
 
+def verdict_on(condition, *names):
+    return judge(
+        Expectation(names=names, healthy=True, awaits_timers=False), Evidence(status_with(condition))
+    )
+
+
 def test_whole_sync_awaits_a_preview_but_survives_its_failure():
-    assert _relevant_causes(status_with(Condition(PREVIEW, Reason.STARTING, "")), Goal())
-    assert not _relevant_causes(status_with(ENDED), Goal())
-    assert _relevant_causes(status_with(ENDED), Goal(["shop-pr-1"]))
+    starting = Condition(PREVIEW, Reason.STARTING, "")
+    assert verdict_on(starting).outcome is Outcome.TIMED_OUT
+    assert verdict_on(ENDED).is_done and verdict_on(starting, "athens").is_done
+    assert verdict_on(Condition(f"{PREVIEW}.key", Reason.ROTATING, "")).is_done
+    assert verdict_on(ENDED, "shop-pr-1").outcome is verdict_on(ENDED, PREVIEW).outcome is Outcome.FAILED
 
 
 def test_the_verdict_of_a_successful_sync_names_a_broken_preview(monkeypatch, tmp_path):
-    last = Round(status_with(ENDED), [], set(), {})
-    monkeypatch.setattr(sync, "sync_mesh", lambda *_, **__: (Outcome.HEALTHY, last))
-    monkeypatch.setattr(sync, "unreachable_sites", lambda *_: {})
+    monkeypatch.setattr(sync, "sync_mesh", lambda *_: verdict_on(ENDED))
     output = sync.sync_with_progress(tmp_path, (), 1)
     assert output.exit_code == 0
     assert PREVIEW in output.text.splitlines()[-1]

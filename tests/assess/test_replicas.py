@@ -6,10 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.app.alerts.probes import Approach, _ways_to
-from gitmesh.app.waiting.await_deployment import Outcome, outcome_of
-from gitmesh.app.waiting.sync_rounds import Goal, Round, _relevant_causes, _replica_nodes
 from gitmesh.assess import findings
 from gitmesh.assess.blocked import blocked_remarks
+from gitmesh.assess.expectation import Evidence, Expectation
 from gitmesh.assess.overview import Overview, suggested_commands
 from gitmesh.assess.replicas import Redundancy
 from gitmesh.assess.report_summary import with_neighbour_reports
@@ -19,6 +18,7 @@ from gitmesh.assess.services import services_of, with_merged_copies
 from gitmesh.assess.single_points import site_exposures
 from gitmesh.assess.status import MeshStatus, NodeStatus, RotationProgress
 from gitmesh.assess.uses import Use, replicated_copies
+from gitmesh.assess.verdict import Outcome, judge
 from gitmesh.assess.watchlist import WatchedSite, Watchlist, _dependents, sites_of
 from gitmesh.assess.what_if import loss_of, move_steps
 from gitmesh.core.model.condition import Condition, Reason, Severity
@@ -236,9 +236,7 @@ def test_a_site_is_probed_through_every_edge():
 
 
 def outcome(status, *names):
-    named = Overview(status, ()).about(names).status.nodes if names else status.nodes
-    causes = _relevant_causes(status, Goal(names))
-    return outcome_of(Round(status, causes, set(), {}, replica_nodes=_replica_nodes(status, named)))
+    return judge(Expectation(names=names, healthy=True, awaits_timers=False), Evidence(status)).outcome
 
 
 @pytest.mark.parametrize("names", [(), ("shop",), (LEAD,)])
@@ -246,11 +244,11 @@ def outcome(status, *names):
     ("conditions", "expected"),
     [
         ([], Outcome.HEALTHY),
-        ([Condition("sparta", Reason.AWAITS_PULL, "")], None),
+        ([Condition("sparta", Reason.AWAITS_PULL, "")], Outcome.TIMED_OUT),
         ([Condition("sparta", Reason.AWAITS_PULL, "", Severity.OVERDUE)], Outcome.INCOMPLETE),
         ([silent("sparta"), cut(EDGE, SPARTA)], Outcome.INCOMPLETE),
         ([silent("athens")], Outcome.INCOMPLETE),
-        ([silent("sparta"), Condition(ATHENS, Reason.STARTING, "")], None),
+        ([silent("sparta"), Condition(ATHENS, Reason.STARTING, "")], Outcome.TIMED_OUT),
         ([silent("sparta"), failed(LEAD, Reason.ROLLED_BACK)], Outcome.FAILED),
         ([failed(SPARTA)], Outcome.FAILED),
         ([silent("delphi")], Outcome.FAILED),
@@ -263,7 +261,7 @@ def test_sync_awaits_every_copy_but_an_absent_replica(conditions, expected, name
 
 def test_sync_awaits_the_stage_of_replicas_that_have_not_reported():
     rollout = RolloutProgress("shop", ModuleRollout(stages=(), current=0, since=1), 0, (), {})
-    assert outcome(replace(status_with(silent("sparta")), rollouts=[rollout]), LEAD) is None
+    assert outcome(replace(status_with(silent("sparta")), rollouts=[rollout]), LEAD) is Outcome.TIMED_OUT
 
 
 @pytest.mark.parametrize("names", [(), (LEAD,)])

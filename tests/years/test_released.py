@@ -17,9 +17,9 @@ from gitmesh.app.nodes.install import Survey
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.remote.access import Route
 from gitmesh.app.upgrade import nodes as upgrade_nodes
-from gitmesh.app.waiting.await_deployment import Outcome
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assess.notices import NOTICE_TIMING, TEST_KEY
+from gitmesh.assess.verdict import Outcome
 from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES, formats_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import EMPTY

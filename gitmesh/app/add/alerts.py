@@ -22,13 +22,13 @@ from gitmesh.app.remote.access import route_to
 from gitmesh.app.remote.ssh import NO_PROMPTS, SshError, run_as_root
 from gitmesh.app.status.alert_files import FOLDER, HISTORY, LAST_RUN, SPARE_FOLDER, TESTED, RunOutcome
 from gitmesh.app.status.webhook import is_web_url
-from gitmesh.app.waiting.await_deployment import Outcome, await_deployment
+from gitmesh.app.waiting.await_deployment import await_deployment, describe_wait
 from gitmesh.app.waiting.await_service import not_ready_error
-from gitmesh.app.waiting.sync_rounds import Goal, Round
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.assess.causes import Cause
+from gitmesh.assess.expectation import Expectation
 from gitmesh.assess.status import ALERTS
+from gitmesh.assess.verdict import Outcome
 from gitmesh.catalogue.bundled import module_path, named_release, origin_of
 from gitmesh.core.model.behind_proxy import EDGE_SEAT
 from gitmesh.core.model.condition import Reason
@@ -41,7 +41,6 @@ from gitmesh.text.wording import join_with_and
 from gitmesh.trust.secret import Secret
 
 _URL_SECRETS = ("webhook", "heartbeat")
-_STOPS_NODE = (Reason.NODE_SILENT, Reason.NODE_PAUSED, Reason.NODE_LEFT, Reason.DEPLOY_REFUSED)
 _TEST_SECONDS = 400
 """Two runs of the job, each within its own limit."""
 
@@ -203,15 +202,19 @@ def await_test_message(
     """
     began = time.monotonic()
     node, again = node_of(id_), f"gitmesh add {module_of(id_)}"
-    result = await_deployment(after, _delivery_goal(id_), minutes, on_waiting)
-    if result.outcome is Outcome.AWAITS_APPROVAL:
+    # The node needs the job and its secrets, even if earlier ones made the job fail.
+    expected = Expectation(
+        services=[id_], healthy=True, names=[id_], concerning=[id_], ignored=[Reason.JOB_FAILED]
+    )
+    verdict = await_deployment(after, expected, minutes, on_waiting)
+    if verdict.outcome is Outcome.AWAITS_APPROVAL:
         return None
-    if result.outcome is not Outcome.HEALTHY:
-        raise not_ready_error(id_, f"{id_} is not ready\n\n{result.describe(after.folder)}")
+    if not verdict.is_done:
+        raise not_ready_error(id_, f"{id_} is not ready\n\n{describe_wait(verdict, after.folder)}")
     after.fetched()  # later edits are checked against the record in the clone
     # Without a pull on the vault's node, the job could still test the previous secret.
     unreachable = [
-        each for each in (node, node_of(result.last.status.vault)) if each in result.last.unreachable
+        each for each in (node, node_of(verdict.status.vault)) if each in verdict.evidence.unreachable
     ]
     outcome = None if unreachable else _run_job(after, id_, int(time.monotonic() - began))
     marker = _failed_test_marker(after, module_of(id_))
@@ -232,24 +235,6 @@ def await_test_message(
         f"{node} has sent a test message; check that it arrived",
         *(f"warning: {e}" for e in outcome.unwatched),
     ]
-
-
-def _delivery_goal(id_: str) -> Goal:
-    """Return the goal that the node has the job and its secrets, even if earlier ones made it fail."""
-
-    def is_unrelated(cause: Cause) -> bool:
-        condition = cause.condition
-        is_own = any(each.partition(".")[0] == id_ for each in cause.concerns)
-        is_pending = condition.reason in (Reason.AWAITS_PULL, Reason.AWAITS_ROLLOUT, Reason.EXPIRED)
-        is_on_node = condition.subject == node_of(id_) and condition.reason in _STOPS_NODE
-        return condition.reason is Reason.JOB_FAILED or not (is_own or is_pending or is_on_node)
-
-    def remaining(round_: Round) -> list[str]:
-        status = round_.status
-        is_assigned = any(id_ in each.assignments and each.has_accepted(status.seq) for each in status.nodes)
-        return [] if is_assigned and not (round_.causes or round_.awaited) else [f"{id_} is not running yet"]
-
-    return Goal([id_], remaining, is_unrelated)
 
 
 def _run_job(after: Checkout, id_: str, waited: int) -> RunOutcome | None:

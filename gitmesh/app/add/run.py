@@ -37,7 +37,7 @@ from gitmesh.app.images.bundled import (
     update_notes,
 )
 from gitmesh.app.nodes.proxy_setup import proxy_instructions
-from gitmesh.app.nodes.site import Site, SiteProbe, first_login, read_secret
+from gitmesh.app.nodes.site import Site, first_login, read_secret
 from gitmesh.app.publish.base import Base, prepare_clone
 from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.publish.publisher import MeshChange, commit_without_push, publish, review_change
@@ -48,6 +48,7 @@ from gitmesh.app.waiting.await_service import await_service
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.assess.expectation import SiteAnswer, SiteProbe
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
@@ -95,6 +96,7 @@ class AddResult(Struct, frozen=True, kw_only=True):
     result: str
     assignment: str | None = None
     address: str | None = None
+    unverified_sites: Mapping[str, str] = {}
     user: str | None = None
     secret: str | None = None
     password: str | None = None
@@ -400,11 +402,14 @@ def _wait_until_running(request: AddRequest, after: Checkout, node: str, listene
         return AddResult(result="running", assignment=id_)
     user, secret = first_login(resolution, id_)
     notes = list(_local_name_notes(site, visit))
-    if site.edge_url and visit.unforwarded:
-        notes += [f"warning: {visit.unforwarded}", proxy_instructions(site.name, site.edge_url)]
-    return AddResult(
+    if visit.detail:
+        notes.append(f"warning: the site is unverified: {visit.detail}")
+    if site.edge_url and visit.answer is SiteAnswer.UNFORWARDED:
+        notes.append(proxy_instructions(site.name, site.edge_url))
+    added = AddResult(
         result="running", assignment=id_, address=site.url, user=user, secret=secret, notes=notes
     )
+    return replace(added, unverified_sites={id_: visit.detail} if visit.detail else {})
 
 
 def _test_alerts(request: AddRequest, after: Checkout, node: str, listener: AddListener) -> AddResult:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import cache, partial
 from pathlib import Path
-from time import monotonic
 
 from msgspec import Struct
 
@@ -20,14 +19,16 @@ from gitmesh.app.publish.base import prepare_clone
 from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.publish.publisher import MeshChange, publish
 from gitmesh.app.status.mesh_status import collect_status
-from gitmesh.app.waiting.await_deployment import Outcome, await_deployment
-from gitmesh.app.waiting.sync_rounds import Goal, Round
+from gitmesh.app.waiting.await_deployment import await_deployment, describe_wait
+from gitmesh.app.waiting.sync_rounds import Polling
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import has_uncommitted
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.assess.expectation import Expectation
+from gitmesh.assess.gaps import GapKind
 from gitmesh.assess.status import MeshStatus
+from gitmesh.assess.verdict import Outcome
 from gitmesh.core.model.backup import CREDENTIAL, BackupSettings
-from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.schedule import TIME_LIST_HINT, misread_time_list
 from gitmesh.host.backup.restic import storage_host
@@ -35,10 +36,6 @@ from gitmesh.repo.yaml.edit import drop, put_in_block
 from gitmesh.trust.sops_rules import RULES
 
 _STORAGE_KEYS = ("url", "host-key", "s3-region", "s3-lookup")
-_BLOCKS_BACKUPS = (
-    *(Reason.AWAITS_PULL, Reason.NODE_UNREPORTED, Reason.NODE_SILENT, Reason.NODE_LEFT),
-    *(Reason.NODE_PAUSED, Reason.DEPLOY_REFUSED, Reason.EXPIRED),
-)
 _NEW_CREDENTIAL_SECONDS = 180
 """How long a failure from before this command may persist: the vault and the node must both pull."""
 
@@ -142,41 +139,25 @@ def _s3_options(settings: BackupSettings) -> tuple[str, str]:
 
 def await_first_points(folder: Path, minutes: int, progress: Callable[[str], None]) -> MeshStatus | None:
     """Wait until everything has a restore point. Return None if the deployment needs an approval first."""
-    started, status = monotonic(), collect_status(folder)
-    earlier = {each for node in status.nodes for each in node.conditions}
-
-    def remaining(round_: Round) -> list[str]:
-        missing = _missing_points(round_.status)
-        for each in (each for node in round_.status.nodes for each in node.conditions):
-            is_current = each not in earlier or monotonic() - started > _NEW_CREDENTIAL_SECONDS
-            if missing and each.reason is Reason.BACKUP_FAILED and is_current:
-                raise CommandError(
-                    f"{each.subject} {each.message}\nbackups stay enabled, and the node retries\n"
-                    "to change the URL or the credential:",
-                    "gitmesh backup enable URL --storage-key FILE",
-                )
-        return missing
-
-    nodes = [each.node for each in status.nodes if each.approved]
-    goal = Goal(
-        nodes, remaining, lambda each: each.condition.reason not in _BLOCKS_BACKUPS, needs_reports=True
+    status = collect_status(folder)
+    expected = Expectation(
+        first_backups=True,
+        names=[each.node for each in status.nodes if each.approved],
+        concerning=(),
+        known_failures={each for node in status.nodes for each in node.conditions},
+        fixed_by=status.now + _NEW_CREDENTIAL_SECONDS,
     )
-    result = await_deployment(open_mesh(folder), goal, minutes, progress)
-    if result.outcome is Outcome.AWAITS_APPROVAL:
+    verdict = await_deployment(open_mesh(folder), expected, minutes, progress, Polling(needs_reports=True))
+    if verdict.outcome is Outcome.AWAITS_APPROVAL:
         return None
-    if result.outcome is Outcome.HEALTHY:
-        return result.last.status
-    after = f" after {minutes} min" if result.outcome is Outcome.TIMED_OUT else ""
-    message = f"the first backups are incomplete{after}; backups stay enabled\n\n{result.describe(folder)}"
-    raise CommandError(message, "gitmesh status")
-
-
-def _missing_points(status: MeshStatus) -> list[str]:
-    """Return what the first backups are waiting for."""
-    nodes = [each for each in status.nodes if each.approved]
-    if behind := [each.node for each in nodes if not each.has_accepted(status.seq)]:
-        return [f"waiting for a pull on {', '.join(behind)}"]
-    missing = [
-        name for node in nodes for name, each in node.backups.sets.items() if each.due and not each.points
-    ]
-    return [f"waiting for the first backup of {', '.join(missing)}"] if missing else []
+    if verdict.is_done:
+        return verdict.status
+    if failures := verdict.gaps_of(GapKind.BACKUP_FAILED):
+        raise CommandError(
+            f"{failures[0].subject} {failures[0].detail}\nbackups stay enabled, and the node retries\n"
+            "to change the URL or the credential:",
+            "gitmesh backup enable URL --storage-key FILE",
+        )
+    after = f" after {minutes} min" if verdict.outcome is Outcome.TIMED_OUT else ""
+    message = f"the first backups are incomplete{after}; backups stay enabled"
+    raise CommandError(f"{message}\n\n{describe_wait(verdict, folder)}", "gitmesh status")

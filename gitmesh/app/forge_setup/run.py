@@ -32,13 +32,12 @@ from gitmesh.app.forge_setup.ssh_access import (
     plan_user_key,
     read_public_key,
 )
-from gitmesh.app.forge_setup.switch_goal import SwitchStage
+from gitmesh.app.forge_setup.switch_stage import SwitchStage
 from gitmesh.app.keys.deploy_keys import NeededKeys, nodes_under_review, plan_deploy_keys, repository_name
 from gitmesh.app.publish.base import Base, update_main
 from gitmesh.app.publish.publisher import MeshChange, commit_without_push, publish, require_separable
 from gitmesh.app.roles.history import History
 from gitmesh.app.status.mesh_status import status_reader
-from gitmesh.app.waiting.await_deployment import await_deployment
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import clone_origin_url, git_output, has_uncommitted
 from gitmesh.app.workspace.mesh_forge import reviewed_forge, self_hosting_warning
@@ -50,6 +49,7 @@ from gitmesh.forge.base import Forge, ForgeChange, MissingProtection
 from gitmesh.forge.connect import detect_kind, normalise_url, open_forge
 from gitmesh.forge.settings import plan_access, plan_protection, plan_repositories
 from gitmesh.repo.git.transport import Access, RemoteError, RepoError, without_credentials
+from gitmesh.report.status.verdict import caveat_lines
 
 _CI_CONTROLLERS = (".github/workflows/deploy.yml", ".gitlab/deploy.yml")
 
@@ -359,9 +359,9 @@ class _Setup(Struct):
             return progress
         mailbox = old and (git_output(checkout.folder, "config", PREVIOUS_MAILBOX) or old)
         stage = SwitchStage(progress, advance, awaited, status_reader(checkout.folder, mailbox=mailbox))
-        result = await_deployment(checkout, stage.goal(controller, seconds), seconds // 60, self.on_waiting)
+        verdict = stage.wait(checkout, controller, seconds, self.on_waiting)
         if not old or awaited(stage.progress):  # otherwise, the move and another wait follow
-            for line in result.caveats:
+            for line in caveat_lines(verdict):
                 self.on_progress(line)
         return stage.progress
 

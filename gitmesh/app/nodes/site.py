@@ -7,15 +7,21 @@ import socket
 import ssl
 import subprocess
 import sys
+from collections.abc import Mapping
 from contextlib import suppress
+from http import HTTPStatus
+from threading import Thread
+from time import monotonic
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.dns_challenge import rebind_hint
 from gitmesh.app.nodes.proxy_setup import edge_url
 from gitmesh.app.remote.access import HERE, Route
 from gitmesh.app.remote.ssh import NO_PROMPTS, gitmesh_words, run_as_root
+from gitmesh.assess.expectation import ExpectedSite, SiteAnswer, SiteProbe
 from gitmesh.core.model.behind_proxy import EDGE_SEAT, PROBE_HEADER, PROBE_OK
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES
 from gitmesh.core.model.ids import node_of
@@ -27,20 +33,9 @@ from gitmesh.text.wording import join_with_and
 from gitmesh.trust.secret import Secret
 
 _TIMEOUT_SECONDS = 10
-
-
-class SiteProbe(Struct, frozen=True):
-    """The result of one request to a site.
-
-    `problem` is empty if the site responded. `untrusted` means that this machine does not trust the
-    certificate. `unresolved` means that the name is not in DNS, so the edge's address was used. `unforwarded`
-    explains why the request did not get through the operator's proxy, which waiting would not fix.
-    """
-
-    problem: str = ""
-    untrusted: bool = False
-    unresolved: bool = False
-    unforwarded: str = ""
+_RESPONSE_SECONDS = 70
+"""The edge holds a request for a minute before it admits that the service is down."""
+_PARALLEL_REQUESTS = 32
 
 
 class Site(Struct, frozen=True):
@@ -99,7 +94,9 @@ class Site(Struct, frozen=True):
         local = self.name.endswith(LOCAL_SUFFIXES)
         try:
             host, context = self.address if unresolved else self.name, tls_context(verified=not untrusted)
-            response = request_page(host, self.name, self.path, context, _TIMEOUT_SECONDS)
+            response = request_page(
+                host, self.name, self.path, context, _TIMEOUT_SECONDS, hold=_RESPONSE_SECONDS
+            )
         except socket.gaierror:
             if local and not unresolved:
                 return self.visit(untrusted=untrusted, unresolved=True)
@@ -113,14 +110,21 @@ class Site(Struct, frozen=True):
             return self._unreached(f"{self.url} has no certificate yet")
         except (OSError, http.client.HTTPException) as error:
             return self._unreached(f"{self.url} is not responding: {error}{self._ipv6_hint()}")
-        code = response.status
-        if self.edge_url and PROBE_HEADER not in response.headers:
-            return self._unreached(f"{self.url} responds with HTTP {code}, but not from the service")
-        if (reason := response.headers.get(PROBE_HEADER, PROBE_OK)) != PROBE_OK:
-            return SiteProbe(f"{self.url} reaches Caddy, which responds: {reason}")
-        return SiteProbe(
-            f"{self.url} responds with HTTP {code}" if code >= 500 else "", untrusted, unresolved
-        )
+        return replace(self._interpret(response), untrusted=untrusted, unresolved=unresolved)
+
+    def _interpret(self, response: http.client.HTTPResponse) -> SiteProbe:
+        code, mark = response.status, response.headers.get(PROBE_HEADER)
+        # A service without a front page may not implement the request.
+        is_error = code >= HTTPStatus.INTERNAL_SERVER_ERROR and code != HTTPStatus.NOT_IMPLEMENTED
+        answered = f"{self.url} responds with HTTP {code}"
+        if mark == PROBE_OK:
+            return SiteProbe(SiteAnswer.ERROR, answered) if is_error else SiteProbe()
+        if mark is not None:
+            return SiteProbe(SiteAnswer.REJECTED, f"{self.url} reaches Caddy, which responds: {mark}")
+        if self.edge_url:
+            return self._unreached(f"{answered}, but not from the service")
+        answer = SiteAnswer.UNREACHED if is_error else SiteAnswer.ANONYMOUS
+        return SiteProbe(answer, f"{answered}, but nothing shows that {self.edge} sent it")
 
     def _ipv6_hint(self) -> str:
         """Return advice if the name has only an AAAA record, which a node or this computer may not use."""
@@ -132,7 +136,33 @@ class Site(Struct, frozen=True):
         return ""
 
     def _unreached(self, reason: str) -> SiteProbe:
-        return SiteProbe(unforwarded=reason) if self.edge_url else SiteProbe(reason)
+        return SiteProbe(SiteAnswer.UNFORWARDED if self.edge_url else SiteAnswer.UNREACHED, reason)
+
+
+def expect_sites(sites: Mapping[str, Site]) -> dict[str, ExpectedSite]:
+    return {id_: ExpectedSite(each.url, each.edge) for id_, each in sites.items()}
+
+
+def visit_sites(sites: Mapping[str, Site]) -> dict[str, SiteProbe]:
+    """Request the sites in parallel. Those that take too long together count as unreached."""
+    pending = iter(sites.items())
+    probes = {
+        id_: SiteProbe(SiteAnswer.UNREACHED, f"{each.url} did not respond in time")
+        for id_, each in sites.items()
+    }
+
+    def visit_pending() -> None:
+        for id_, site in pending:
+            probes[id_] = site.visit()
+
+    # Unlike an executor's threads, these do not delay Ctrl-C.
+    threads = [Thread(target=visit_pending, daemon=True) for _ in range(min(len(sites), _PARALLEL_REQUESTS))]
+    deadline = monotonic() + _TIMEOUT_SECONDS + _RESPONSE_SECONDS
+    for each in threads:
+        each.start()
+    for each in threads:
+        each.join(max(0, deadline - monotonic()))
+    return dict(probes)
 
 
 def tls_context(*, verified: bool) -> ssl.SSLContext:
@@ -144,15 +174,26 @@ def tls_context(*, verified: bool) -> ssl.SSLContext:
 
 
 def request_page(
-    host: str, name: str, path: str, context: ssl.SSLContext, seconds: float, *, agent: str = ""
+    host: str,
+    name: str,
+    path: str,
+    context: ssl.SSLContext,
+    seconds: float,
+    *,
+    agent: str = "",
+    hold: float = 0,
 ) -> http.client.HTTPResponse:
-    """Request the front page of the site `name` and `path` from `host`, and return the closed response."""
+    """Request the front page of the site `name` and `path` from `host`, and return the closed response.
+
+    Each step may take `seconds`, and the response `hold` seconds if that is longer.
+    """
     connection = http.client.HTTPConnection(name)
     headers = {"Connection": "close", PROBE_HEADER: PROBE_OK} | ({"User-Agent": agent} if agent else {})
     with (
         socket.create_connection((host, 443), seconds) as plain,
         context.wrap_socket(plain, server_hostname=name) as connection.sock,
     ):
+        connection.sock.settimeout(max(seconds, hold))
         connection.request("GET", f"{path}/", headers=headers)
         with connection.getresponse() as response:
             return response

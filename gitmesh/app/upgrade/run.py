@@ -17,9 +17,9 @@ from gitmesh.app.remote.waker import START_DEPLOY
 from gitmesh.app.status.query import status_errors
 from gitmesh.app.upgrade.nodes import InspectedNode, Readiness, fetch_health, install_and_verify
 from gitmesh.app.upgrade.plan import COMMIT_TITLE, UpgradePlan, open_main, release_changes, update_for_upgrade
-from gitmesh.app.waiting.await_deployment import Outcome
-from gitmesh.app.waiting.sync import sync_mesh
+from gitmesh.app.waiting.sync import SyncRequest, sync_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.assess.verdict import Outcome
 from gitmesh.core.model.format_versions import FORMAT_RELEASES
 from gitmesh.core.model.ids import node_of
 from gitmesh.text.wording import join_with_and
@@ -108,15 +108,16 @@ def _deploy(plan: UpgradePlan, minutes: int, on_progress: Callable[[str], None])
     """Deploy main twice, because the deployment that first names a release still uses the old formats."""
     folder = plan.checkout.folder
     on_progress("deploying main")
-    outcome, last = sync_mesh(folder, (), minutes, on_progress)
-    if outcome not in (Outcome.HEALTHY, Outcome.INCOMPLETE):
-        return outcome
+    request = SyncRequest(probes_sites=False)  # an upgrade changes no service
+    verdict = sync_mesh(folder, request, minutes, on_progress)
+    if verdict.outcome not in (Outcome.HEALTHY, Outcome.INCOMPLETE):
+        return verdict.outcome
 
     surveys = {each.name: each.survey for each in plan.nodes}
-    controller = surveys.get(node_of(last.status.controller))
+    controller = surveys.get(node_of(verdict.status.controller))
     if controller and plan.checkout.fetched().record.formats != FORMAT_RELEASES[-1]:
         on_progress(f"deploying in format {FORMAT_RELEASES[-1]}")
         # The node's report explains a failed job.
         ShellStep(controller.route, f"{START_DEPLOY} || true").run()
-        outcome, _ = sync_mesh(folder, (), minutes, on_progress)
-    return outcome
+        verdict = sync_mesh(folder, request, minutes, on_progress)
+    return verdict.outcome

@@ -3,50 +3,62 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+
+from msgspec import Struct
 
 from gitmesh.app.checks.edited_tags import describe_edited_tag
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import warn
-from gitmesh.app.nodes.site import Site
+from gitmesh.app.nodes.site import Site, expect_sites
 from gitmesh.app.publish.pull_requests import unmerged_requests
 from gitmesh.app.status.mesh_status import open_readable
 from gitmesh.app.status.pinned_tags import with_pinned_tags
 from gitmesh.app.status.query import expiry_error, filter_status, status_errors
-from gitmesh.app.waiting.await_deployment import Outcome, await_deployment
-from gitmesh.app.waiting.sync_rounds import Goal, Round, is_deployed
+from gitmesh.app.waiting.await_deployment import await_deployment
+from gitmesh.app.waiting.pushed_change import sites_of, tolerating_earlier_failures, with_commit
+from gitmesh.app.waiting.sync_rounds import Polling
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted, last_seen_commit
 from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
+from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.origin import fetch_origin_state
+from gitmesh.assess.expectation import Expectation
 from gitmesh.assess.overview import Overview
-from gitmesh.assess.status import APPLIED, MeshStatus
+from gitmesh.assess.status import MeshStatus
+from gitmesh.assess.verdict import ChangeState, ChangeVerdict
 from gitmesh.core.model.condition import MAIN
 from gitmesh.core.model.ids import module_of
-from gitmesh.repo.git.run import RepoError
 from gitmesh.text.safe import safe
 
-_PARALLEL_REQUESTS = 16
+
+class SyncRequest(Struct, frozen=True, kw_only=True):
+    """A sync of `names`, or of the whole mesh."""
+
+    names: Sequence[str] = ()
+    is_pushed: bool = False
+    """Whether the command has published the clone's commit, which is then expected."""
+    image: str = ""
+    """An image that the commit must still run, even if an earlier one pinned it."""
+    paused: str = ""
+    """A node that main is meant to pause."""
+    tolerates_earlier: bool = False
+    probes_sites: bool = True
 
 
 def sync_mesh(
-    repo: Path | None,
-    names: Sequence[str],
-    minutes: int,
-    on_waiting: Callable[[str], None],
-    *,
-    judges_change: bool = False,
-) -> tuple[Outcome, Round]:
-    """Return the outcome and the last round. Raises `CommandError`."""
+    repo: Path | None, request: SyncRequest, minutes: int, on_waiting: Callable[[str], None]
+) -> ChangeVerdict:
+    """Deploy main, and return the verdict on its health. Raises `CommandError`."""
     checkout = open_readable(repo)
     _check_pushed(checkout.folder)
     with status_errors(repo):
-        result = await_deployment(checkout, Goal(names, judges_change=judges_change), minutes, on_waiting)
-        status = result.last.status
+        expected, sites = _expect(checkout, request)
+        verdict = await_deployment(checkout, expected, minutes, on_waiting, Polling(sites=sites))
+        status = verdict.status
         checkout.fetched()  # later edits are checked against the record in the clone
-        if is_deployed(status):  # a new service is unknown until then
-            _check_names(checkout.folder, status, names)
+        if verdict.is_deployed and verdict.state is not ChangeState.SUPERSEDED:
+            _check_names(checkout.folder, status, request.names)  # a new service is unknown until then
             if status.stale:
                 raise expiry_error(status)
             if status.commit != last_seen_commit(checkout.folder, MAIN):
@@ -56,7 +68,29 @@ def sync_mesh(
         _warn_about_edited_tags(status, checkout)
     if requests := unmerged_requests(checkout.folder):
         warn(safe(f"note: open pull requests are not deployed until they are merged: {' '.join(requests)}"))
-    return result.outcome, result.last
+    return verdict
+
+
+def _expect(checkout: Checkout, request: SyncRequest) -> tuple[Expectation, dict[str, Site]]:
+    """Return the expectation and its sites. They follow from origin's main, whatever the clone has."""
+    clone = OperatorClone(checkout.folder)
+    # A command that had nothing to push may run on another branch.
+    commit = clone.head() if request.is_pushed and clone.is_ancestor("HEAD", "origin/main") else ""
+    if request.probes_sites and not commit:
+        checkout.fetched()  # the clone may lack a merged pull request
+    revision = commit or last_seen_commit(checkout.folder, MAIN)
+    main = open_mesh(checkout.folder, revision, like=checkout) if revision else checkout
+    sites = sites_of(main, request.names) if request.probes_sites else {}
+    expected = Expectation(
+        names=request.names,
+        healthy=True,
+        sites=expect_sites(sites),
+        paused=request.paused,
+        awaits_timers=False,
+    )
+    if request.tolerates_earlier:
+        expected = tolerating_earlier_failures(expected, main.mesh)
+    return with_commit(expected, main, commit, request.image) if commit else expected, sites
 
 
 def _check_names(folder: Path, status: MeshStatus, names: Sequence[str]) -> None:
@@ -70,28 +104,6 @@ def _check_names(folder: Path, status: MeshStatus, names: Sequence[str]) -> None
         files = map(Path, (log or "").split())
         former = {name for each in files for name in (each.stem, f"{each.stem}@{each.parent.name}")}
         filter_status(Overview(status, ()), [each for each in names if each not in former])
-
-
-def unreachable_sites(repo: Path | None, status: MeshStatus) -> dict[str, str]:
-    """Request the sites behind the operator's proxy, which no node checks. Return errors by assignment.
-
-    They do not fail the sync: the proxy may have its own login page, or be closed to this machine.
-    """
-    try:
-        deployed = open_mesh(repo, status.commit)
-    except RepoError:  # the clone could not fetch that commit
-        deployed = open_readable(repo)
-    if not deployed.mesh.behind_proxy:
-        return {}
-    resolution, _ = deployed.resolve()
-    running = {id_ for node in status.nodes for id_, state in node.assignments.items() if state == APPLIED}
-    with ThreadPoolExecutor(_PARALLEL_REQUESTS) as pool:
-        visits = {}
-        for id_ in sorted(running & resolution.mesh.assignments.keys()):
-            if (site := Site.of(resolution, id_)) and site.edge_url:
-                visits[id_] = pool.submit(site.visit)
-    probes = {id_: visit.result() for id_, visit in visits.items()}
-    return {id_: error for id_, probe in probes.items() if (error := probe.problem or probe.unforwarded)}
 
 
 def _warn_about_edited_tags(status: MeshStatus, checkout: Checkout) -> None:

@@ -1,27 +1,31 @@
-"""Drive a deployment: read the status, wake the nodes that it waits for, and repeat."""
+"""Drive a deployment: gather the evidence, wake the nodes that its verdict waits for, and repeat."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Generator, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Generator, Hashable, Iterator, Mapping
 from contextlib import closing
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
+from gitmesh.app.nodes.site import Site, visit_sites
 from gitmesh.app.remote.demo import await_pulls
 from gitmesh.app.remote.waker import START_DEPLOY, START_REPORTING_PULL, Waker
 from gitmesh.app.status.mesh_status import status_reader
 from gitmesh.app.waiting.after_push import EARLY_PULL, follow_hook
-from gitmesh.app.waiting.earlier_failures import is_earlier_failure
 from gitmesh.app.waiting.poller import Poller
+from gitmesh.app.waiting.pushed_change import LaterCommits
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.demo_clone import demo_folder
-from gitmesh.assess.causes import Cause, preview_of, subject_node
-from gitmesh.assess.overview import Overview
-from gitmesh.assess.status import MeshStatus, NodeStatus
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.assess.causes import Cause, subject_node
+from gitmesh.assess.expectation import Evidence, Expectation
+from gitmesh.assess.gaps import GapKind
+from gitmesh.assess.status import MeshStatus
+from gitmesh.assess.verdict import ChangeVerdict, judge
 from gitmesh.core.data.handover import OUTCOMES
-from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Condition, Reason, Severity
-from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.condition import MAIN, Reason, Severity
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.host.node.enrolment import START_PULL
 
@@ -31,118 +35,103 @@ _DEPLOY_REST_SECONDS = 10
 _REPORT_REST_SECONDS = 5
 _NEEDS_VAULT = (Reason.AWAITS_VAULT, Reason.AWAITS_PROVIDER, Reason.ROTATING)
 _NEEDS_NO_PULL = (Reason.AWAITS_ROLLOUT, Reason.TRANSFERRING, Reason.AWAITS_TAKE_OVER)
-_ABSENCES = (Reason.NODE_SILENT, Reason.NODE_UNREACHABLE, Reason.NODE_UNREPORTED, Reason.AWAITS_PULL)
 _Tags = Mapping[str, Hashable]
 
 
-class Round(Struct, frozen=True):
-    """One reading of the status. The reports of the `awaited` nodes may predate the requested work."""
+class Polling(Struct, frozen=True, kw_only=True):
+    """How a wait gathers its evidence, and how long it outlasts a failed verdict."""
 
-    status: MeshStatus
-    causes: list[Cause]
-    awaited: set[str]
-    unreachable: Mapping[str, str]
-    leaving: Collection[str] = ()
-    """The removed or moved assignments that their old nodes still have."""
-    replica_nodes: Collection[str] = ()
-    """The nodes from which the awaited services need only replicas, so that they work without them."""
-    earlier: Sequence[Cause] = ()
-    """The failures that predate the deployment, if the goal leaves them out of `causes`."""
-
-    @property
-    def conditions(self) -> list[Condition]:
-        """Return the root conditions, and the start of each version that a rollback has restored."""
-        found = [each.condition for each in self.causes]
-        for cause in self.causes:
-            if cause.condition.reason is Reason.ROLLED_BACK:
-                found += [each for each in cause.follow if each.subject == cause.condition.subject]
-        return found
-
-    def only_lacks_replica(self, condition: Condition) -> bool:
-        """Return whether the condition is the absence of one of `replica_nodes`, or a wait for one."""
-        if condition.reason is Reason.ROTATING:
-            rotations = (each for each in self.status.rotations if each.secret == condition.subject)
-            awaited = {node for each in rotations for node in each.waits_on}
-            return bool(awaited) and awaited.issubset(self.replica_nodes)
-        return condition.reason in _ABSENCES and condition.subject in self.replica_nodes
-
-    def has_paused(self, node: str) -> bool:
-        """Return whether the node is paused and reachable. Status shows a pause before the node has it."""
-        is_paused = any(each.node == node and each.paused for each in self.status.nodes)
-        return is_paused and node not in self.unreachable
-
-    def main_is(self, reason: Reason) -> bool:
-        return any((each.subject, each.reason) == (MAIN, reason) for each in self.status.conditions)
-
-
-class Goal(Struct, frozen=True):
-    """What a command waits for. By default, that the nodes and services in `names`, or all, are healthy."""
-
-    names: Collection[str] = ()
-    remaining: Callable[[Round], list[str]] | None = None
-    """The command's own completion condition, which describes what is missing once main is deployed."""
-    ignores: Callable[[Cause], bool] = lambda _: False
-    patience: int = 0
-    """How many seconds a failure must last to end the wait."""
-    needs_reports: bool = False
-    """Whether healthy nodes must keep pulling, because no condition shows the awaited work."""
-    outlasts_approval: bool = False
-    """Whether to keep waiting while the deployment needs an approval."""
+    sites: Mapping[str, Site] = {}
+    """How to reach each of the expected sites."""
+    confirm: Callable[[ChangeVerdict], Collection[str]] | None = None
+    """Returns the expected steps that have ended. It runs in each round once main is deployed."""
     read_status: Callable[[], MeshStatus] | None = None
     """Replaces the clone's `status_reader`."""
-    judges_change: bool = False
-    """Whether the outcome is that of a pushed change, which an earlier failure does not decide."""
+    needs_reports: bool = False
+    """Whether healthy nodes must keep pulling, because no condition shows the awaited work."""
+    patience: int = 0
+    """How many seconds a failure must last to end the wait."""
+    site_patience: int = 90
+    """The same for a site's error. A service without a health check is reported before it is ready."""
+    outlasts_approval: bool = False
+    """Whether to keep waiting while the deployment needs an approval."""
 
 
 def sync_rounds(
-    checkout: Checkout, goal: Goal, minutes: int, on_waiting: Callable[[str], None]
-) -> Generator[Round]:
-    """Yield at least one round, until `minutes` have passed. Raises the errors of `collect_status`."""
+    checkout: Checkout,
+    expected: Expectation,
+    minutes: int,
+    on_waiting: Callable[[str], None],
+    polling: Polling,
+) -> Generator[ChangeVerdict]:
+    """Yield at least one verdict, until `minutes` have passed. Raises the errors of `collect_status`."""
     if demo := demo_folder(checkout.folder):
         await_pulls(demo)  # a stopped demo would never make progress
+    later = LaterCommits(OperatorClone(checkout.folder), expected.commit)
+    # Without time for a pull, a pushed change is judged by the reports of its deployment alone.
+    observer = _Observer(
+        checkout, expected, polling, on_waiting, requests_pulls=bool(minutes) or not expected.commit
+    )
     with closing(Waker(checkout)) as waker:
-        read_status = goal.read_status or status_reader(checkout.folder, inboxes=True)
+        read_status = polling.read_status or status_reader(checkout.folder, inboxes=True)
         if minutes:
-            follow_hook(waker, checkout, goal.names, _HOOK_SECONDS)
-        poller, affected = Poller(waker, minutes, on_waiting), set[str]()
+            follow_hook(waker, checkout, expected.names, _HOOK_SECONDS)
+        poller = Poller(waker, minutes, on_waiting)
         # In this order, the status includes the reports of all finished pulls.
         for finished, status in poller.readings(lambda: (dict(waker.finished), read_status())):
             finished.update(_timely_early_pulls(status, finished))
-            causes, unreachable = _relevant_causes(status, goal), dict(waker.unreachable)
-            named = Overview(status, ()).about(goal.names).status.nodes
-            earlier = _earlier_failures(causes, status, checkout, goal) if goal.judges_change else []
-            causes = [each for each in causes if each not in earlier]
-            leaving = [id_ for node in (named if goal.names else status.nodes) for id_ in node.leaving]
-            if is_deployed(status):
-                affected.update(*(_nodes_of(each, status, checkout) for each in causes))
-                affected.update((each.node for each in named), map(node_of, leaving))
-            tags = _required_work(status, affected, finished)
-            awaited = {node for node in tags if finished.get(node) != tags[node]} - unreachable.keys()
-            spare = _replica_nodes(status, named if goal.names else status.nodes)
-            round_ = Round(
-                status, causes, awaited, unreachable, leaving, replica_nodes=spare, earlier=earlier
-            )
-            yield round_
-            if is_deployed(status) or checkout.mesh.forge or poller.elapsed >= _HOOK_SECONDS:
-                _wake_nodes(poller, round_, tags, checkout, goal)
+            evidence = later.add_to(Evidence(status, unreachable=dict(waker.unreachable)))
+            verdict = observer.judge_reading(evidence, finished)
+            yield verdict
+            if verdict.is_deployed or checkout.mesh.forge or poller.elapsed >= _HOOK_SECONDS:
+                tags = _required_work(verdict.status, observer.affected, finished)
+                _wake_nodes(poller, verdict, tags, checkout, polling)
             else:
                 poller.hurry()
 
 
-def is_deployed(status: MeshStatus) -> bool:
-    """Return whether main has no undeployed changes."""
-    return all(each.subject != MAIN for each in status.conditions)
+class _Observer(Struct):
+    """Completes the evidence of each reading. The `affected` nodes must pull before their reports count."""
 
+    checkout: Checkout
+    expected: Expectation
+    polling: Polling
+    on_waiting: Callable[[str], None]
+    requests_pulls: bool
+    affected: set[str] = field(default_factory=set)
 
-def _replica_nodes(status: MeshStatus, named: Sequence[NodeStatus]) -> set[str]:
-    """Return the nodes with a copy of a replicated service, but no lead or only provider of `named`."""
-    copies = {id_ for each in status.copies.values() for id_ in each}
-    modules = set(map(module_of, copies))
-    former = {id_ for node in named for id_ in node.leaving if module_of(id_) in modules}
-    ids = {id_ for node in named for id_ in node.assignments}
-    essential = ids - (copies - status.copies.keys())
-    essential |= {use.provider for use in status.uses if use.consumer in ids} - copies
-    return set(map(node_of, copies | former)) - set(map(node_of, essential))
+    def judge_reading(self, evidence: Evidence, finished: _Tags) -> ChangeVerdict:
+        """Return the verdict, after the confirmations and probes that the reports call for."""
+        verdict = judge(self.expected, evidence)
+        if verdict.is_deployed:
+            self._add_affected(verdict)
+            if self.polling.confirm:
+                evidence = replace(evidence, confirmed=self.polling.confirm(verdict))
+        evidence = self._with_awaited(evidence, verdict, finished)
+        verdict = judge(self.expected, evidence)
+        if due := verdict.gaps_of(GapKind.SITE_UNPROBED):
+            self.on_waiting(f"requesting {due[0].detail}" + f" (and {len(due) - 1} more)" * (len(due) > 1))
+            evidence = replace(
+                evidence, probes=visit_sites({each.subject: self.polling.sites[each.subject] for each in due})
+            )
+            verdict = judge(self.expected, evidence)
+            for id_ in verdict.unverified:  # only its node can tell whether the edge is up
+                self.affected.update(map(node_of, verdict.status.copies_of(self.expected.sites[id_].edge)))
+            self._add_affected(verdict)
+            verdict = judge(self.expected, self._with_awaited(evidence, verdict, finished))
+        return verdict
+
+    def _add_affected(self, verdict: ChangeVerdict) -> None:
+        for cause in verdict.selection.causes:
+            self.affected.update(_nodes_of(cause, verdict.status, self.checkout))
+        self.affected.update(
+            each.node for each in verdict.selection.nodes if self.expected.names or each.leaving
+        )
+
+    def _with_awaited(self, evidence: Evidence, verdict: ChangeVerdict, finished: _Tags) -> Evidence:
+        tags = _required_work(verdict.status, self.affected, finished) if self.requests_pulls else {}
+        unfinished = {node for node in tags if finished.get(node) != tags[node]}
+        return replace(evidence, awaited=unfinished - evidence.unreachable.keys())
 
 
 def _timely_early_pulls(status: MeshStatus, finished: _Tags) -> _Tags:
@@ -155,7 +144,7 @@ def _timely_early_pulls(status: MeshStatus, finished: _Tags) -> _Tags:
 
 def _required_work(status: MeshStatus, affected: set[str], finished: _Tags) -> _Tags:
     """Return the `Waker` tag of the run that makes each node's report current, the vault's node first."""
-    if not is_deployed(status):
+    if any(each.subject == MAIN for each in status.conditions):
         return {node_of(status.controller): START_DEPLOY} if status.controller else {}
     vault, active = node_of(status.vault), {each.node for each in status.nodes if each.approved}
     # A pull may have missed a new secret, so the tag changes with the node's mail, or once the vault has run.
@@ -167,29 +156,32 @@ def _required_work(status: MeshStatus, affected: set[str], finished: _Tags) -> _
     }
 
 
-def _wake_nodes(poller: Poller, round_: Round, tags: _Tags, checkout: Checkout, goal: Goal) -> None:
+def _wake_nodes(
+    poller: Poller, verdict: ChangeVerdict, tags: _Tags, checkout: Checkout, polling: Polling
+) -> None:
     """Start the required work, and repeat the work that may end a wait."""
-    status, controller = round_.status, node_of(round_.status.controller)
-    waiting = {each.subject for each in round_.conditions if each.severity is Severity.WAITING}
-    waits = [each for each in round_.causes if each.condition.subject in waiting]
+    status, selection, awaited = verdict.status, verdict.selection, verdict.evidence.awaited
+    controller = node_of(status.controller)
+    waiting = {each.subject for each in selection.conditions if each.severity is Severity.WAITING}
+    waits = [each for each in selection.causes if each.condition.subject in waiting]
     is_rolling_out = any(each.condition.reason is Reason.AWAITS_ROLLOUT for each in waits)
-    if controller and (not is_deployed(status) or (is_rolling_out and controller not in round_.awaited)):
+    if controller and (not verdict.is_deployed or (is_rolling_out and controller not in awaited)):
         poller.wake(controller, START_DEPLOY, tags.get(controller), _DEPLOY_REST_SECONDS)
-    if is_deployed(status):
+    if verdict.is_deployed:
         due = {node for each in waits for node in _nodes_of(each, status, checkout)}
-        if not round_.causes:
-            due.update(map(node_of, round_.leaving))
+        if not selection.causes:
+            due.update(each.node for each in selection.nodes if each.leaving)
         due -= _nodes_in_cut_over(status)
         # During an exchange of secrets, a pull without new mail would keep its node busy when the mail comes.
         awaits_mail = status.inboxes and any(each.condition.reason in _NEEDS_VAULT for each in waits)
-        stage = None if awaits_mail else frozenset(each.key for each in round_.conditions)
+        stage = None if awaits_mail else frozenset(each.key for each in selection.conditions)
         for node, tag in tags.items():
             inputs = (status.inboxes.get(node), stage)
-            if node in round_.awaited:
+            if node in awaited:
                 poller.wake(node, START_REPORTING_PULL, tag, inputs=inputs)
             elif node in due:
                 poller.wake(node, START_PULL, tag, inputs=inputs)
-            elif goal.needs_reports:
+            elif polling.needs_reports:
                 poller.wake(node, START_PULL, tag, _REPORT_REST_SECONDS)
 
 
@@ -199,66 +191,6 @@ def _nodes_in_cut_over(status: MeshStatus) -> set[str]:
     if any(each & {TransferPhase.PREPARING, TransferPhase.OFFERED} for each in phases.values()):
         return set()
     return {node for node, each in phases.items() if each}
-
-
-def _relevant_causes(status: MeshStatus, goal: Goal) -> list[Cause]:
-    """Return the causes that concern main or the goal, including providers that have not pulled."""
-    overview = Overview.of(_without_unused_tunnels(status, goal.names) if goal.names else status)
-    causes = [each for each in overview.causes if each.condition.reason not in BACKUP_REASONS]
-    causes = [each for each in causes if not _is_unrelated_preview(each, status, goal.names)]
-    if goal.names:
-        own = overview.about(goal.names)
-        ids = {id_ for node in own.status.nodes for id_ in node.assignments}
-        providers = {use.provider for use in status.uses if use.consumer in ids}
-        behind = {
-            (node_of(id_), Reason.AWAITS_PULL, "") for each in providers for id_ in status.copies_of(each)
-        }
-        causes = [
-            each
-            for each in causes
-            if each in own.causes or each.condition.key in behind or MAIN in each.concerns
-        ]
-    return [each for each in causes if MAIN in each.concerns or not goal.ignores(each)]
-
-
-def _earlier_failures(
-    causes: Sequence[Cause], status: MeshStatus, checkout: Checkout, goal: Goal
-) -> list[Cause]:
-    if goal.names:
-        named = Overview(status, ()).about(goal.names).status.nodes
-        awaited = {*goal.names, *(id_ for node in named for id_ in node.assignments)}
-    else:  # such a change may concern the machines themselves
-        awaited = {each.node for each in status.nodes}
-    return [each for each in causes if is_earlier_failure(each, status, checkout.mesh, awaited)]
-
-
-def _is_unrelated_preview(cause: Cause, status: MeshStatus, names: Collection[str]) -> bool:
-    """Return whether to skip a preview's cause. A sync without `names` sees it start, but lets it fail."""
-    preview = preview_of(cause, status)
-    if preview is None or preview in names or module_of(preview) in names:
-        return False
-    # A rotation never ends while the preview fails.
-    is_starting = (
-        cause.condition.severity is Severity.WAITING and cause.condition.reason is not Reason.ROTATING
-    )
-    return bool(names) or not is_starting
-
-
-def _without_unused_tunnels(status: MeshStatus, names: Collection[str]) -> MeshStatus:
-    """Drop the silent tunnels that `names` do not need, because every node has one to an offline node."""
-    named = Overview(status, ()).about(names).status.nodes
-    ids = {id_ for node in named for id_ in node.assignments}
-    needed = {node.node for node in named}
-    for use in status.uses:
-        if use.consumer in ids or use.provider in ids:
-            needed |= {node_of(use.consumer), *map(node_of, status.copies_of(use.provider))}
-
-    def is_relevant(condition: Condition) -> bool:
-        is_tunnel = condition.reason is Reason.TUNNEL_SILENT
-        return not is_tunnel or condition.subject in names or condition.on in needed
-
-    nodes = [replace(node, conditions=list(filter(is_relevant, node.conditions))) for node in status.nodes]
-    return replace(status, nodes=nodes)
 
 
 def _nodes_of(cause: Cause, status: MeshStatus, checkout: Checkout) -> Iterator[str]:

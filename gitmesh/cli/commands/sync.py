@@ -55,6 +55,6 @@ def sync(names: Sequence[str], commit: bool, wait: int, repo: Path | None, form:
             reason = "without --commit, `sync` pushes nothing; to preview main, run `gitmesh plan`"
             change_options().refuse({"--dry-run": reason, "--pr": reason})
         proposed = publish_and_print(repo, form) if commit else None
-        output = proposed or sync_with_progress(repo, names, wait)
+        output = proposed or sync_with_progress(repo, names, wait, pushed=commit)
     click.echo(json.dumps(output.document) if form == "json" else output.text)
     sys.exit(output.exit_code)

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
-from msgspec import Struct
+from msgspec import Struct, to_builtins
 
-from gitmesh.app.waiting.await_deployment import Outcome, WaitResult
-from gitmesh.app.waiting.sync import sync_mesh, unreachable_sites
+from gitmesh.app.waiting.await_deployment import describe_wait
+from gitmesh.app.waiting.pushed_change import REVIEW_LATER_COMMITS
+from gitmesh.app.waiting.sync import SyncRequest, sync_mesh
 from gitmesh.assess.causes import preview_of
+from gitmesh.assess.expectation import SiteAnswer
+from gitmesh.assess.gaps import GapKind
 from gitmesh.assess.serving import serving_versions
+from gitmesh.assess.verdict import ChangeState, ChangeVerdict, Outcome
 from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.screen import stdout_screen
 from gitmesh.core.model.condition import Condition, Reason
@@ -20,7 +24,6 @@ from gitmesh.report.status.mesh import as_json
 from gitmesh.text.safe import safe
 
 _VERDICTS = {
-    "healthy": "main is deployed and healthy",
     "paused": "main is deployed, and the node is paused",
     "failed": "sync failed; see the problems above",
     "refused": "main was refused, so the nodes keep the previous deployment",
@@ -32,6 +35,9 @@ _SERVICE_COMMANDS = {
     (Outcome.INCOMPLETE, Reason.ASSIGNMENT_PAUSED): "resume",
     (Outcome.TIMED_OUT, Reason.STARTING): "logs",
 }
+_SUPERSEDED = (
+    f"this change is not deployed, because a later commit replaced it\n  try: {REVIEW_LATER_COMMITS}"
+)
 _EXIT_CODES = {Outcome.HEALTHY: 0, Outcome.PAUSED: 0, Outcome.REFUSED: 3}
 
 
@@ -44,46 +50,84 @@ class SyncOutput(Struct, frozen=True):
 
 
 def sync_with_progress(
-    repo: Path | None, names: Sequence[str], minutes: int, paused: str = "", *, judges_change: bool = False
+    repo: Path | None,
+    names: Sequence[str],
+    minutes: int,
+    paused: str = "",
+    *,
+    judges_change: bool = False,
+    pushed: bool = False,
+    image: str = "",
 ) -> SyncOutput:
     """Deploy main and wait, printing progress to standard error. Raises `CommandError`.
 
-    `paused` is a node that main is meant to pause. For `judges_change`, see `Goal`.
+    `pushed` expects the commit that the publisher has just left the clone on. So does `judges_change`, which
+    also tolerates earlier failures. For the others, see `SyncRequest`.
     """
+    request = SyncRequest(
+        names=names,
+        is_pushed=pushed or judges_change,
+        image=image,
+        paused=paused,
+        tolerates_earlier=judges_change,
+    )
     try:
-        outcome, last = sync_mesh(
-            repo, names, minutes, command_progress().update, judges_change=judges_change
-        )
+        verdict = sync_mesh(repo, request, minutes, command_progress().update)
     except KeyboardInterrupt:
         click.echo("\nthe deployment continues\nto resume waiting: gitmesh sync", err=True)
         raise
-
-    if outcome is Outcome.INCOMPLETE and last.has_paused(paused):
-        outcome = Outcome.PAUSED
-    result = WaitResult(outcome, last, names)
-    overview = result.overview
-    sites = unreachable_sites(repo, overview.status) if outcome is Outcome.HEALTHY else {}
-    previews = {id_ for each in overview.causes if (id_ := preview_of(each, overview.status))}
-    if sites:
-        verdict = _describe_unreachable(sites)
-    elif previews and outcome is Outcome.HEALTHY:
-        verdict = safe(f"main is deployed, but not every preview is healthy: {', '.join(sorted(previews))}")
-    elif last.earlier and outcome is Outcome.HEALTHY:
-        subjects = ", ".join(sorted({each.condition.subject for each in last.earlier}))
-        verdict = safe(f"warning: the failure of {subjects} above predates this change")
-        verdict += "\nthe change is deployed and running"
-    else:
-        verdict = describe_verdict(outcome, last.conditions, names)
+    overview = verdict.overview
     document = {
         "v": 1,
-        "result": outcome,
-        "unreachable": last.unreachable,
+        "result": verdict.outcome,
+        "verdict": verdict.state,
+        "unmet": to_builtins(verdict.gaps),
+        "unreachable": verdict.evidence.unreachable,
         "serving": serving_versions(overview.status),
         "status": as_json(overview),
-        "unreachable_sites": sites,
+        "unreachable_sites": _unforwarded_sites(verdict),
+        "unverified_sites": verdict.unverified,
     }
-    text = f"{result.describe(repo, stdout_screen())}\n{verdict}"
-    return SyncOutput(text, document, _EXIT_CODES.get(outcome, 1))
+    text = f"{describe_wait(verdict, repo, stdout_screen())}\n{_conclusion(verdict)}"
+    return SyncOutput(text, document, _EXIT_CODES.get(verdict.outcome, 1))
+
+
+def _conclusion(verdict: ChangeVerdict) -> str:
+    if verdict.state is ChangeState.SUPERSEDED:
+        return _SUPERSEDED
+    if verdict.outcome is Outcome.HEALTHY:
+        return "\n".join(map(safe, _describe_success(verdict)))
+    if verdict.outcome is Outcome.FAILED and (broken := verdict.gaps_of(GapKind.SITE_ERROR)):
+        id_ = safe(shlex.quote(broken[0].subject))
+        return f"main is deployed, but the site of {id_} fails\n  try: gitmesh logs {id_}"
+    return describe_verdict(verdict.outcome, verdict.selection.conditions, list(verdict.expected.names))
+
+
+def _describe_success(verdict: ChangeVerdict) -> list[str]:
+    deployed = f"{'the change' if verdict.expected.commit else 'main'} is deployed"
+    if sites := _unforwarded_sites(verdict):
+        module, _, node = min(sites).partition("@")
+        return [
+            f"{deployed}, but not every site responds through your proxy",
+            f"  try: gitmesh add {module} --node {node}  # checks again, and explains the proxy's setup",
+        ]
+    if previews := {id_ for each in verdict.overview.causes if (id_ := preview_of(each, verdict.status))}:
+        return [f"{deployed}, but not every preview is healthy: {', '.join(sorted(previews))}"]
+    if earlier := ", ".join(sorted({each.condition.subject for each in verdict.selection.earlier})):
+        return [f"warning: the failure of {earlier} above predates this change", f"{deployed} and running"]
+    if verdict.unverified:
+        return [f"{deployed}, and its nodes report it healthy, but not every site is verified"]
+    return [f"{deployed} and healthy"]
+
+
+def _unforwarded_sites(verdict: ChangeVerdict) -> dict[str, str]:
+    """Return the errors of the sites behind the operator's proxy, which may be closed to this machine."""
+    probes = verdict.evidence.probes.items()
+    return {
+        id_: each.detail
+        for id_, each in probes
+        if each.answer in (SiteAnswer.UNFORWARDED, SiteAnswer.REJECTED)
+    }
 
 
 def describe_verdict(outcome: Outcome, conditions: Sequence[Condition], names: Sequence[str] = ()) -> str:
@@ -95,13 +139,3 @@ def describe_verdict(outcome: Outcome, conditions: Sequence[Condition], names: S
         if command := _SERVICE_COMMANDS.get((outcome, each.reason)):
             return f"{verdict}\n  or: gitmesh {command} {safe(shlex.quote(each.subject))}"
     return verdict
-
-
-def _describe_unreachable(sites: Mapping[str, str]) -> str:
-    module, _, node = min(sites).partition("@")
-    lines = (
-        *(f"warning: {error}" for error in sites.values()),
-        "main is deployed, but not every site responds through your proxy",
-        f"  try: gitmesh add {module} --node {node}  # checks again, and explains the proxy's setup",
-    )
-    return "\n".join(map(safe, lines))

@@ -21,7 +21,7 @@ CONTAINER_PORT = 2080
 that is public once the proxy is removed."""
 PROBE_HEADER, PROBE_OK = "Gitmesh-Probe", "ok"
 """Caddy echoes this request header, or sets it to the reason why it did not route the request. A response
-without it comes from the proxy itself."""
+without it may come from any other server, such as the proxy itself."""
 
 
 def range_problem(text: str) -> str | None:

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from ipaddress import ip_network
 
+from gitmesh.core.model.behind_proxy import PROBE_HEADER, PROBE_OK
 from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.request_log import REQUEST_LOG
@@ -63,6 +64,17 @@ _KEEP_SMALL_BODY: Json = {
 """Older Caddy versions close a request's body after a failed connection attempt. Reading this placeholder
 replaces the body with a copy in memory, which survives. Larger bodies and streams are not copied."""
 
+_ANSWER_PROBE: Json = {
+    "handler": "subroute",
+    "routes": [
+        {
+            "match": [{"header": {PROBE_HEADER: [PROBE_OK]}}],
+            "handle": [{"handler": "headers", "response": {"set": {PROBE_HEADER: [PROBE_OK]}}}],
+        }
+    ],
+}
+"""Shows a command that the response, even an error or a denial, comes from this route."""
+
 
 def served_names(consumer: Consumer, *asks: str) -> list[str]:
     """Return the host names under `asks`. Raises `RejectedError`."""
@@ -91,6 +103,7 @@ def build_route(backend: Backend, consumer: Consumer) -> dict[str, Json]:
         *([{"handler": "vars", CERTIFICATE: asks["certificate"]}] if asks.get("certificate") else ()),
         edge_sign_in.REMOVE_IDENTITY,  # Caddy's metrics name a route after its first handler
         *([label_handler(consumer.as_)] if REQUEST_LOG in backend.options else ()),
+        _ANSWER_PROBE,
         _KEEP_SMALL_BODY,  # after the sign-in check, which copies the request, it would empty the body
         *([{"handler": "subroute", "routes": steps}] if steps else ()),
         *_forward(backend, consumer, None),

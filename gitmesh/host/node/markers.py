@@ -33,14 +33,14 @@ def folder_of(as_: str, directory: str) -> str:
     return f"{CONTENT}/{as_}/{quote(directory, safe='')}"
 
 
-class Expectation(Struct, frozen=True):
+class ExpectedMarker(Struct, frozen=True):
     """A directory's assignment and state folder."""
 
     assignment: str
     folder: str
 
 
-def expectations(declaration: Declaration) -> dict[str, Expectation]:
+def expectations(declaration: Declaration) -> dict[str, ExpectedMarker]:
     """Return the state folder of every declared directory and subdirectory, by location."""
     found = {}
     for id_, spec in declaration.assignments.items():
@@ -49,7 +49,7 @@ def expectations(declaration: Declaration) -> dict[str, Expectation]:
             if marker is not None:
                 for sub in ("", *(f"/{sub}" for sub in each.subs)):
                     folder = folder_of(marker.as_, marker.directory + sub)
-                    found[each.location.rstrip("/") + sub] = Expectation(id_, folder)
+                    found[each.location.rstrip("/") + sub] = ExpectedMarker(id_, folder)
     return found
 
 

@@ -27,7 +27,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
 from gitmesh.host.node.ipv6 import CONNECT_SCRIPT
 from gitmesh.host.node.man_page import DOCUMENTATION
-from gitmesh.host.node.markers import Expectation
+from gitmesh.host.node.markers import ExpectedMarker
 from gitmesh.host.runtimes import traffic_switch
 from gitmesh.host.runtimes.base import job_unit_name
 from gitmesh.host.runtimes.dual_stack import subnet_of
@@ -76,7 +76,7 @@ class MeshOwner(Struct, frozen=True):
     """The mesh's ID."""
     name: str
     """The mesh's name, which prefixes every unit name."""
-    directories: Mapping[str, Expectation] = field(default_factory=dict)
+    directories: Mapping[str, ExpectedMarker] = field(default_factory=dict)
     """The expected content of each directory on the node, by location."""
     origin: str = ""
     """The URL or path at which this node reaches the mesh's repository."""

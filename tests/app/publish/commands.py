@@ -17,8 +17,8 @@ from gitmesh.app.recover.stages import MeshRecovery
 from gitmesh.app.release.engine import BuiltImage
 from gitmesh.app.remote.access import Route
 from gitmesh.app.roles.domain_change import ChangeDomainStep
-from gitmesh.app.waiting.await_deployment import Outcome
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.verdict import Outcome
 from gitmesh.cli.main import cli
 from gitmesh.cli.output.sync import SyncOutput
 from gitmesh.core.model.backup import Point

@@ -14,9 +14,9 @@ from pathlib import Path
 import jsonschema
 import pytest
 
-from gitmesh.app.nodes.site import SiteProbe
 from gitmesh.app.remote.access import Route
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.expectation import SiteProbe
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
 from gitmesh.cli.output.sync import SyncOutput

@@ -26,13 +26,11 @@ from gitmesh.app.remove_node.commits import OperatorNeededError, write_mesh
 from gitmesh.app.roles.history import History
 from gitmesh.app.roles.seats import CONTROLLER, GIT, take_seat, with_role_keys
 from gitmesh.app.secrets.vault import read_vault_status, recover_store
-from gitmesh.app.waiting.await_deployment import Outcome
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.origin import scratch_repo
 from gitmesh.cli.main import cli
 from gitmesh.core.model.record import AssignmentRecord, DataOrigin
-from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.repo.git.transport import Access
 from gitmesh.trust.documents import VaultRole
 from gitmesh.vault.keys import ensure_vault_keys
@@ -244,22 +242,6 @@ def test_node_behind_wireguard_is_uninstalled_or_the_command_fails(
     assert (root / "etc/gitmesh/node.yaml").exists() != is_online
 
 
-def test_wait_names_the_way_out_when_the_new_node_is_lost(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(
-        ShellStep, "run", Mock(side_effect=HostDownError("cannot reach it", "timed out", "ssh"))
-    )
-    monkeypatch.setattr(waits, "_PROBE_SECONDS", 0)
-    result = Mock(outcome=Outcome.HEALTHY, last=Mock(status=Mock(previews=())))
-    monkeypatch.setattr(waits, "await_deployment", wait := Mock(return_value=result))
-    waits.RemovalWaits(world.mesh, 1, print).running([f"notes@{NEW}"], OLD)
-    goal = wait.call_args.args[1]
-    for phase, is_offered in ((TransferPhase.RELEASED, True), (TransferPhase.DONE, False)):
-        status = Mock(nodes=[Mock(node=OLD, transfers={"t1": phase}, assignments={})])
-        assert (f"gitmesh node revoke {NEW}" in goal.remaining(Mock(status=status))[-1]) == is_offered
-
-
 def test_revoking_the_controller_asks_without_a_forge(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     checkout = open_mesh(world.mesh)
     write_mesh(checkout, take_seat(checkout, CONTROLLER, OLD).after())
@@ -340,10 +322,10 @@ def test_removal_first_records_the_end_of_cancelled_transfers(
     """A successor that was offline confirms a cancellation after the last deployment."""
     git(world.mesh, "checkout", "HEAD~", "--", f"nodes/{OLD}.yaml")
     world.commit_push()
-    checkout, result = Mock(), Mock(outcome=Outcome.HEALTHY)
+    checkout, result = Mock(), Mock(is_done=True)
     checkout.fetched().record.transfers = {"t1": Mock()}
     checkout.fetched().record.transfers["t1"].spec.data_nodes = {source, NEW}
-    result.last.status.controller = f"gitmesh-controller@{OLD}"
+    result.status.controller = f"gitmesh-controller@{OLD}"
     monkeypatch.setattr(waits, "open_mesh", lambda *_: checkout)
     monkeypatch.setattr(waits, "await_deployment", lambda *_: result)
     monkeypatch.setattr(waits, "route_in", lambda _, node: node)

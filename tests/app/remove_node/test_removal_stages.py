@@ -1,6 +1,5 @@
 """Each stage of `gitmesh node remove` begins only once it is safe, and no wait passes without evidence."""
 
-from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -13,7 +12,6 @@ from gitmesh.app.remove_node import old_machine, plan, run, waits
 from gitmesh.app.remove_node.commits import OperatorNeededError
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.remove_node.role_move import RoleMove
-from gitmesh.app.waiting.await_deployment import Outcome
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.trust.keys import AgeKey, SigningKey, write_key
 from tests.app.backup_site import NOTES, PREVIEW, SHOP, STAGE, WIKI, site  # noqa: F401 - a fixture
@@ -161,38 +159,3 @@ def test_old_node_retires_with_every_write_moved_and_its_secrets_rotated(site, m
         assert site.note(id_.replace("athens", "sparta")).read_text() == site.note(id_).read_text()
     assert site.main().nodes["athens"].retired and not site.checkout().record.transfers
     assert not any(site.secret(each) in before for each in ("notes@sparta.token", f"{SHOP}.database"))
-
-
-@pytest.mark.parametrize("outcome", sorted({*Outcome} - {Outcome.HEALTHY}))
-def test_waits_end_normally_only_with_a_healthy_outcome(monkeypatch, outcome):
-    result = Mock(outcome=outcome, caveats=[], last=Mock(causes=[]))
-    monkeypatch.setattr(waits, "open_mesh", Mock())
-    monkeypatch.setattr(waits, "await_deployment", lambda *_: result)
-    monkeypatch.setattr(waits, "is_running", lambda _, ids: ids == [WIKI])
-    waiting = waits.RemovalWaits(Path(), 1, print)
-    error = OperatorNeededError if outcome is Outcome.AWAITS_APPROVAL else CommandError
-    for wait in (waiting.deployed, lambda: waiting.running([NOTES]), lambda: waiting.followed(["athens"])):
-        with pytest.raises(error):
-            wait()
-    assert waiting.settle()
-    if outcome is Outcome.FAILED:
-        assert list(waiting.restored([NOTES, WIKI])) == [NOTES]
-    else:
-        with pytest.raises(error):
-            waiting.restored([WIKI])
-
-
-def test_moved_services_count_only_once_they_run_and_a_deployment_has_recorded_it(monkeypatch):
-    def is_done(*running, transfers=False, former_leads=False):
-        monkeypatch.setattr(waits, "is_running", lambda _, ids: {*ids} <= {*running})
-        monkeypatch.setattr(waits.RemovalWaits, "_has_transfers", lambda *_: transfers)
-        monkeypatch.setattr(waits.RemovalWaits, "_has_former_leads", lambda *_: former_leads)
-        return not wait.call_args.args[1].remaining(Mock())
-
-    result = Mock(outcome=Outcome.HEALTHY, last=Mock(status=Mock(previews=[PREVIEW])))
-    monkeypatch.setattr(waits, "open_mesh", Mock())
-    monkeypatch.setattr(waits, "await_deployment", wait := Mock(return_value=result))
-    monkeypatch.setattr(waits.RemovalWaits, "_run_controller", Mock())
-    waits.RemovalWaits(Path(), 1, print).running([NOTES, WIKI, PREVIEW], "delphi")
-    assert is_done(NOTES, WIKI) and not is_done(NOTES, PREVIEW)
-    assert not is_done(NOTES, WIKI, transfers=True) and not is_done(NOTES, WIKI, former_leads=True)

@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.assess.status import MeshStatus, NodeStatus
-from gitmesh.core.model.condition import Condition, Severity
+from gitmesh.core.model.condition import MAIN, Condition, Severity
 
 SEQ, APPROVED = 7, 1_800_000_000
 ROUND_SECONDS = 20
@@ -47,12 +47,13 @@ class ScriptedNodes:
             monkeypatch.setattr(f"gitmesh.app.waiting.{module}.monotonic", lambda: self.clock)
 
     def report(self, *script, offline=(), stuck=(), finished=()):
-        """Start a script, whose entries are statuses or errors."""
+        """Start a script, whose entries are statuses, errors, or functions that return a status."""
         self.script, self.offline, self.stuck, self.readings = script, offline, stuck, 0
         self.finished, self.unreachable, self.busy, self.woken = dict(finished), {}, set(), set()
 
     def _reader(self, folder, **_):
         main = git_output(folder, "rev-parse", "origin/main")
+        earlier = git_output(folder, "rev-parse", "--verify", "origin/main^") or "0" * 40
 
         def read():
             entry = self.script[min(self.readings, len(self.script) - 1)]
@@ -60,7 +61,10 @@ class ScriptedNodes:
             assert self.readings < 1000, "the wait does not end"
             if isinstance(entry, Exception):
                 raise entry
-            return replace(entry, commit=entry.commit or main)
+            if callable(entry):
+                entry = entry()
+            is_pending = any(each.subject == MAIN for each in entry.conditions)
+            return replace(entry, commit=entry.commit or (earlier if is_pending else main))
 
         return read
 

@@ -9,18 +9,21 @@ from msgspec.structs import replace
 
 from gitmesh.app.add.alerts import await_test_message
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.nodes.site import Site, SiteProbe
+from gitmesh.app.nodes.site import Site
 from gitmesh.app.remote.access import Route
 from gitmesh.app.remote.ssh import SshError
+from gitmesh.app.remove_node.waits import RemovalWaits
 from gitmesh.app.status.query import StaleError
 from gitmesh.app.waiting.after_push import EARLY_PULL
-from gitmesh.app.waiting.await_deployment import Outcome, await_deployment
+from gitmesh.app.waiting.await_deployment import await_deployment
 from gitmesh.app.waiting.await_restore import await_restore
 from gitmesh.app.waiting.await_service import await_service
-from gitmesh.app.waiting.sync_rounds import Goal
+from gitmesh.app.waiting.sync_rounds import Polling
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.expectation import Expectation, SiteAnswer, SiteProbe
 from gitmesh.assess.expiry import Expiry
 from gitmesh.assess.status import Use
+from gitmesh.assess.verdict import Outcome
 from gitmesh.cli.output.sync import sync_with_progress
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
 from gitmesh.core.model.frozen_text import format_failed_job
@@ -78,22 +81,23 @@ def nodes(monkeypatch):
     return ScriptedNodes(monkeypatch)
 
 
-def outcome(checkout, *names, minutes=2, **options):
-    return await_deployment(checkout, Goal(names, **options), minutes, print).outcome
+def outcome(checkout, *names, minutes=2, patience=0, **fields):
+    expected = Expectation(names=names, healthy=True, awaits_timers=False, **fields)
+    return await_deployment(checkout, expected, minutes, print, Polling(patience=patience)).outcome
 
 
 # --- Every wait ---
 
 
-@pytest.mark.parametrize("options", [{}, {"judges_change": True}, {"remaining": lambda _: []}])
 @pytest.mark.parametrize(
     ("reported", "expected"),
     [(UNDEPLOYED, Outcome.TIMED_OUT), (UNAPPROVED, Outcome.AWAITS_APPROVAL), (REFUSED, Outcome.REFUSED)],
 )
-def test_a_healthy_previous_deployment_is_no_success(checkout, nodes, reported, expected, options):
+def test_a_healthy_previous_deployment_is_no_success(checkout, nodes, reported, expected):
     for minutes in (0, 2):
         nodes.report(reported)
-        assert outcome(checkout, SHOP, minutes=minutes, ignores=lambda _: True, **options) is expected
+        assert outcome(checkout, SHOP, minutes=minutes, concerning=()) is expected
+        assert (nodes.readings > 1) is (expected is Outcome.TIMED_OUT and minutes > 0)
 
 
 def test_a_report_counts_only_after_the_requested_pull(checkout, nodes):
@@ -134,13 +138,19 @@ def test_each_named_service_and_its_provider_count_but_no_other(checkout, nodes)
 
 
 @pytest.mark.parametrize(
-    "reported",
-    [BEHIND, ROLLED_BACK, status(node("athens", leaving=[SHOP]))],
-    ids=["behind", "failed", "left"],
+    ("reported", "code"),
+    [
+        (HEALTHY, 0),
+        (BEHIND, 1),
+        (ROLLED_BACK, 1),
+        (status(node("athens", leaving=[SHOP])), 1),
+        (status(node("athens", seq=SEQ - 1, **runs(SHOP))), 1),
+    ],
 )
-def test_a_change_without_time_to_wait_needs_a_current_report(checkout, nodes, reported):
+def test_a_change_without_time_to_wait_needs_a_current_report(checkout, nodes, reported, code):
     nodes.report(reported)
-    assert outcome(checkout, SHOP, minutes=0, judges_change=True) is not Outcome.HEALTHY
+    assert sync_with_progress(checkout.folder, [SHOP], 0, judges_change=True).exit_code == code
+    assert outcome(checkout, SHOP, minutes=0) is not Outcome.HEALTHY
 
 
 def test_an_unreachable_origin_is_no_success(checkout, nodes):
@@ -154,7 +164,11 @@ def test_an_unreachable_origin_is_no_success(checkout, nodes):
 def test_a_failed_deploy_is_never_ignored(checkout, nodes):
     job = failed("gitmesh-controller@delphi", Reason.JOB_FAILED)
     nodes.report(replace(UNDEPLOYED, nodes=[ATHENS, node("delphi", job)], controller=job.subject))
-    assert outcome(checkout, SHOP, ignores=lambda _: True) is Outcome.FAILED
+    assert outcome(checkout, SHOP, concerning=(), ignored=set(Reason)) is Outcome.FAILED
+    nodes.report(*nodes.script)
+    with pytest.raises(CommandError, match=job.subject):
+        RemovalWaits(checkout.folder, 120, print).running([WEB], "delphi")
+    assert nodes.readings < 5  # without the patience that services need
 
 
 def test_patience_outlasts_each_short_failure_but_not_a_long_one(checkout, nodes):
@@ -162,18 +176,20 @@ def test_patience_outlasts_each_short_failure_but_not_a_long_one(checkout, nodes
     assert outcome(checkout, SHOP, minutes=9, patience=50) is Outcome.HEALTHY
     nodes.report(*[ROLLED_BACK] * 6, HEALTHY)
     assert outcome(checkout, SHOP, minutes=9, patience=50) is Outcome.FAILED
+    nodes.report(ROLLED_BACK)
+    assert outcome(checkout, SHOP, minutes=1, patience=150) is Outcome.TIMED_OUT
 
 
-def test_a_machines_earlier_failure_counts_if_the_change_concerns_it(checkout, nodes):
-    nodes.report(status(node("athens", failed("athens", Reason.DISK_FULL, LONG_AGO), **runs(SHOP))))
-    outcomes = [outcome(checkout, *each, judges_change=True) for each in ([SHOP], ["athens"], [])]
-    assert outcomes == [Outcome.HEALTHY, Outcome.FAILED, Outcome.FAILED]
-    symptom = failed(SHOP, Reason.APPLY_FAILED)
-    nodes.report(status(node("athens", failed("athens", Reason.DISK_FULL, LONG_AGO), symptom, **runs(SHOP))))
-    assert outcome(checkout, SHOP, judges_change=True) is Outcome.FAILED
-    symptom = failed("athens", Reason.DEPLOY_REFUSED)  # it names no service, but stops the change
-    nodes.report(status(node("athens", failed("athens", Reason.DISK_FULL, LONG_AGO), symptom, **runs(SHOP))))
-    assert outcome(checkout, SHOP, judges_change=True) is Outcome.FAILED
+def test_progress_mentions_a_failure_only_once_it_outlasts_the_patience(checkout, nodes):
+    def mentions(rounds):
+        athens = node(
+            "athens", failed(SHOP, Reason.DATA_MISSING, message="LOST"), waiting(GITEA, Reason.TRANSFERRING)
+        )
+        nodes.report(*[status(athens)] * rounds, HEALTHY)
+        await_deployment(checkout, Expectation(healthy=True), 9, (lines := []).append, Polling(patience=50))
+        return f"{SHOP} LOST" in lines
+
+    assert (mentions(3), mentions(4)) == (False, True)
 
 
 # --- sync ---
@@ -243,10 +259,10 @@ def test_add_needs_the_deployed_version_of_its_own_service(checkout, nodes, repo
 
 
 def test_add_needs_a_response_or_else_a_healthy_edge(checkout, nodes, monkeypatch):
-    def wait(reported, probe):
+    def wait(reported, probe, minutes=1):
         nodes.report(reported)
         visit.return_value = probe
-        return await_service(checkout, SHOP, Site("shop.example.org", EDGE, "10.7.0.13"), 1, print)
+        return await_service(checkout, SHOP, Site("shop.example.org", EDGE, "10.7.0.13"), minutes, print)
 
     monkeypatch.setattr(Site, "visit", visit := Mock())
     cut_off = status(node("athens", NIGHTLY, failed(SHOP, Reason.PORT_UNREACHABLE), **runs(SHOP)))
@@ -255,12 +271,14 @@ def test_add_needs_a_response_or_else_a_healthy_edge(checkout, nodes, monkeypatc
             wait(reported, SiteProbe())
     assert not visit.called  # the previous version would respond
     broken_edge = status(ATHENS, node("delphi", failed(EDGE, Reason.START_FAILED), **runs(EDGE)))
-    unforwarded = SiteProbe(unforwarded="no proxy")
-    for reported, probe in ((HEALTHY, SiteProbe("HTTP 502")), (broken_edge, unforwarded)):
+    unforwarded = SiteProbe(SiteAnswer.UNFORWARDED, "no proxy")
+    for reported, probe in ((HEALTHY, SiteProbe(SiteAnswer.ERROR, "HTTP 502")), (broken_edge, unforwarded)):
         with pytest.raises(CommandError):
             wait(reported, probe)
     assert wait(HEALTHY, unforwarded) == unforwarded
     assert wait(UNAPPROVED, SiteProbe()) is None
+    visit.side_effect = [*[SiteProbe(SiteAnswer.ERROR, "HTTP 503")] * 12, SiteProbe()]
+    assert wait(HEALTHY, None, minutes=9) == SiteProbe()  # a slow first start
 
 
 @pytest.mark.parametrize(
@@ -356,6 +374,7 @@ def test_a_service_that_runs_on_its_old_data_is_not_restored(checkout, nodes, ph
     nodes.report(status(node("argos"), replace(ATHENS, transfers=transfers(2))))
     with pytest.raises(CommandError):
         await_restore(checkout.folder, [SHOP, GITEA], 1, print)
+    assert nodes.readings == 1  # patience would not help
     nodes.report(status(node("argos", transfers=transfers(2)), replace(ATHENS, transfers=transfers(1))))
     assert await_restore(checkout.folder, [SHOP, GITEA], 1, print) is True
 

@@ -21,8 +21,10 @@ from click.testing import CliRunner, Result
 from gitmesh.app.nodes.site import Site, first_login
 from gitmesh.app.remote.waker import Waker
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.expectation import SiteAnswer
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
+from gitmesh.core.model.behind_proxy import PROBE_HEADER, PROBE_OK
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.host.runtimes.files import FilesRuntime
 from tests.cli.mesh_setup import gitmesh
@@ -47,10 +49,12 @@ ADD_NOTES = ("notes", "--node", "delphi", "--yes")
 
 
 class PageHandler(BaseHTTPRequestHandler):
-    code = 200
+    code, mark = 200, PROBE_OK
 
     def do_GET(self) -> None:
         self.send_response(self.code)
+        if self.mark:
+            self.send_header(PROBE_HEADER, self.mark)
         self.end_headers()
 
     def log_message(self, *_: Any) -> None:
@@ -282,13 +286,19 @@ def test_only_local_names_may_have_untrusted_certificates(
     public, local = (
         Site(f"notes.{each}", "caddy@delphi", "10.7.0.13") for each in ("example.org", "internal")
     )
-    assert "no valid certificate" in public.visit().problem
+    assert "no valid certificate" in public.visit().detail
     found = local.visit()
-    assert (found.problem, found.untrusted, found.unresolved) == ("", True, True)
-    assert "does not resolve" in Site("other.example.org", "caddy@delphi", "10.7.0.13").visit().problem
+    assert (found.answer, found.untrusted, found.unresolved) == (SiteAnswer.VERIFIED, True, True)
+    assert "does not resolve" in Site("other.example.org", "caddy@delphi", "10.7.0.13").visit().detail
     monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
     monkeypatch.setattr(PageHandler, "code", 502)
-    assert public.visit().problem.endswith("HTTP 502")
+    assert public.visit().answer is SiteAnswer.ERROR
+    monkeypatch.setattr(PageHandler, "mark", "the proxy is not listed")
+    assert public.visit().answer is SiteAnswer.REJECTED
+    monkeypatch.setattr(PageHandler, "mark", "")
+    assert public.visit().answer is SiteAnswer.UNREACHED
+    monkeypatch.setattr(PageHandler, "code", 200)
+    assert public.visit().answer is SiteAnswer.ANONYMOUS
 
 
 @pytest.mark.parametrize(

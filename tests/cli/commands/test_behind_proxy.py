@@ -12,6 +12,7 @@ from gitmesh.app.nodes.preflight import survey_first_node
 from gitmesh.app.nodes.site import Site
 from gitmesh.app.recover.plan import _check_ports
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.expectation import SiteAnswer
 from tests.cli.commands import test_add, test_start
 from tests.cli.commands.test_start import HOST, Laptop
 from tests.cli.mesh_setup import gitmesh
@@ -71,5 +72,6 @@ def test_default_site_of_the_proxy_is_not_the_service(
     certificate: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
+    monkeypatch.setattr("tests.cli.commands.test_add.PageHandler.mark", "")
     probe = Site("notes.example.org", "caddy@delphi", "10.7.0.13", edge_url="http://127.0.0.1:8080").visit()
-    assert "200" in probe.unforwarded and not probe.problem
+    assert probe.answer is SiteAnswer.UNFORWARDED and "200" in probe.detail

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from gitmesh.app.waiting import await_restore
-from gitmesh.app.waiting.await_deployment import WaitResult, await_deployment
+from gitmesh.app.waiting.await_deployment import await_deployment
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer, TransferPhase
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup.batches import Extent
@@ -148,10 +148,10 @@ def test_default_wait_lasts_while_there_is_progress(saved: World, monkeypatch: p
     def download(*_: object) -> None:
         raise NotYetError(f"downloaded {min(len(waits), 3)} MB")
 
-    def wait_briefly(checkout: Any, goal: Any, minutes: int, on_waiting: Any) -> WaitResult:
+    def wait_briefly(checkout: Any, expected: Any, minutes: int, *more: Any) -> Any:
         waits.append(minutes)
         pull(saved)
-        return await_deployment(checkout, goal, 0, on_waiting)
+        return await_deployment(checkout, expected, 0, *more)
 
     waits: list[int] = []
     restore(saved)

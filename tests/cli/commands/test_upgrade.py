@@ -17,8 +17,8 @@ from gitmesh.app.remote.access import Route
 from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.app.remote.ssh import LoginRejectedError, UnreachableError
 from gitmesh.app.upgrade import nodes, run
-from gitmesh.app.waiting.await_deployment import Outcome
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.verdict import Outcome
 from gitmesh.host.pull.reporting import node_documents
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import gitmesh

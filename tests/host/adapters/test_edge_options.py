@@ -18,6 +18,7 @@ import pytest
 from cryptography import x509
 from msgspec.structs import replace
 
+from gitmesh.core.model.behind_proxy import PROBE_HEADER, PROBE_OK
 from gitmesh.core.model.declaration import ConsumerSpec
 from gitmesh.host.adapters import edge_expiry
 from gitmesh.host.adapters.base import Consumer, RejectedError
@@ -160,6 +161,20 @@ def test_only_protected_routes_fail_without_the_sign_in_server(edge: Edge) -> No
     down = {"address": f"athens.hellas.internal:{free_port()}"}
     edge.publish(edge.route("app", sign_in=True, sign_in_server=down), edge.route("other"))
     assert [edge.visit(each, "/", SESSION)[0] for each in ("app", "other")] == [502, 200]
+
+
+def test_only_a_probe_learns_that_the_edge_answered(edge: Edge, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gitmesh.host.adapters.edge_site.HOLD_SECONDS", 0)
+    edge.publish(
+        edge.route("open"),
+        edge.route("members", sign_in=True),
+        edge.route("office", allow=["192.0.2.0/24"]),
+        edge.route("down", upstream=f"athens.hellas.internal:{free_port()}"),
+    )
+    for label, code in (("open", 200), ("members", 302), ("office", 403), ("down", 502)):
+        status, _, headers = edge.visit(label, headers={PROBE_HEADER: PROBE_OK})
+        assert (status, headers.get_all(PROBE_HEADER)) == (code, [PROBE_OK])
+        assert PROBE_HEADER not in edge.visit(label)[2]
 
 
 def test_allow_list_uses_the_connection_address(edge: Edge) -> None:

@@ -1,0 +1,152 @@
+"""Derive an expectation from a pushed commit, and find the edits that later commits have replaced."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from pathlib import Path
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from gitmesh.app.nodes.site import Site
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.demo_clone import demo_folder
+from gitmesh.app.workspace.local_git import committed_bytes, git_output
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.assess.expectation import Evidence, Expectation
+from gitmesh.core.model.condition import MAIN
+from gitmesh.core.model.image_overrides import module_with_images
+from gitmesh.core.model.mesh import Assignment, Json, Mesh
+from gitmesh.core.model.schedule import EVENTS
+from gitmesh.repo.yaml.document import read
+
+REVIEW_LATER_COMMITS = "git log --patch HEAD..origin/main"
+_MAIN = "refs/remotes/origin/main"
+
+
+def sites_of(checkout: Checkout, names: Collection[str]) -> dict[str, Site]:
+    """Return the sites of the services that `names` select, by assignment. The demo has no edge."""
+    if checkout.refused or demo_folder(checkout.folder) or not (resolution := checkout.resolve()[0]).complete:
+        return {}
+    ids = (each.id for each in _named_assignments(resolution.mesh, names))
+    return {id_: site for id_ in ids if (site := Site.of(resolution, id_))}
+
+
+def _named_assignments(mesh: Mesh, names: Collection[str]) -> list[Assignment]:
+    """Return the assignments that `names` select, or all. A preview must be named itself."""
+    return [
+        each
+        for each in mesh.assignments.values()
+        if each.id in names
+        or each.module in names
+        or (not each.disposable and (not names or each.node in names))
+    ]
+
+
+def with_commit(expected: Expectation, pushed: Checkout, commit: str, image: str = "") -> Expectation:
+    """Add the `commit` whose mesh is `pushed`, and its new images. `image` counts even if it is not new."""
+    parent = git_output(pushed.folder, "rev-parse", "--verify", "--quiet", f"{commit}^")
+    before = open_mesh(pushed.folder, parent, like=pushed).mesh if parent else pushed.mesh
+    images = {}
+    for each in _named_assignments(pushed.mesh, expected.services or expected.names):
+        old = _images(before, each.id)
+        pinned = {
+            name: new
+            for name, new in _images(pushed.mesh, each.id).items()
+            if new != old.get(name) or new == image
+        }
+        if pinned:
+            images[each.id] = pinned
+    return replace(expected, commit=commit, images=images)
+
+
+def tolerating_earlier_failures(expected: Expectation, mesh: Mesh) -> Expectation:
+    """Leave out the earlier failures of machines, and of the jobs that an update does not run."""
+    modules = {
+        id_: mesh.modules[each.module]
+        for id_, each in mesh.assignments.items()
+        if each.module in mesh.modules
+    }
+    jobs = {
+        (id_, name)
+        for id_, module in modules.items()
+        for name, job in module.jobs.items()
+        if job.schedule not in EVENTS
+    }
+    return replace(expected, tolerates_earlier=True, scheduled_jobs=jobs)
+
+
+def _images(mesh: Mesh, id_: str) -> dict[str, str]:
+    assignment = mesh.assignments.get(id_)
+    if assignment is None or assignment.module not in mesh.modules:
+        return {}
+    return {name: each.image for name, each in module_with_images(mesh, assignment).containers.items()}
+
+
+class LaterCommits(Struct):
+    """Compares each deployment with the pushed `commit`. Main is fetched only if someone else has pushed."""
+
+    clone: OperatorClone
+    commit: str
+    _known: dict[tuple[str, bool], tuple[bool, list[str]]] = field(default_factory=dict)
+
+    def add_to(self, evidence: Evidence) -> Evidence:
+        """Return the evidence with `is_descendant` and `replaced`."""
+        deployed = evidence.status.commit
+        if self.commit in ("", deployed):
+            return evidence
+        is_pending = any(each.subject == MAIN for each in evidence.status.conditions)
+        if (deployed, is_pending) not in self._known:
+            if is_pending and self.clone.is_ancestor(deployed, self.commit):
+                self._known[deployed, is_pending] = False, []
+            elif self.clone.run_git("fetch", "--quiet", "origin", "main").returncode:
+                return replace(evidence, replaced=None)
+            else:
+                self._known[deployed, is_pending] = self._compare(deployed)
+        is_descendant, replaced = self._known[deployed, is_pending]
+        return replace(evidence, is_descendant=is_descendant, replaced=replaced)
+
+    def _compare(self, deployed: str) -> tuple[bool, list[str]]:
+        is_descendant = self.clone.is_ancestor(self.commit, deployed)
+        # Commits that change nothing together, such as a change and its revert, are never deployed.
+        later = deployed if is_descendant else _MAIN
+        return is_descendant, list(replaced_edits(self.clone.folder, self.commit, later))
+
+
+def replaced_edits(folder: Path, commit: str, later: str) -> Iterator[str]:
+    """Yield the place of each edit of `commit` that the commit `later` has changed again."""
+    for path in sorted(_changed_paths(folder, f"{commit}^", commit) & _changed_paths(folder, commit, later)):
+        before, ours, theirs = (committed_bytes(folder, each, path) for each in (f"{commit}^", commit, later))
+        if ours is None or theirs is None:
+            yield f"state of {path}"
+            continue
+        for keys in _replaced_keys(*(_parse(path, each or b"") for each in (before, ours, theirs))):
+            yield f"value for {'.'.join(keys)} in {path}" if keys else f"content in {path}"
+
+
+def _changed_paths(folder: Path, old: str, new: str) -> set[str]:
+    listed = git_output(folder, "diff", "--name-only", "--no-renames", "-z", old, new, "--")
+    return set(filter(None, (listed or "").split("\0")))
+
+
+def _parse(path: str, content: bytes) -> Json:
+    """Return a YAML file's value, or else the file's lines."""
+    value, refusals = read(path, content) if path.endswith(".yaml") else (None, True)
+    return content.decode(errors="replace").splitlines() if refusals else value
+
+
+def _replaced_keys(before: Json, ours: Json, theirs: Json) -> Iterator[tuple[str, ...]]:
+    """Yield the paths of keys whose edit is gone. Others may add to a map or a list."""
+    sides = (before, ours, theirs)
+    if ours in (before, theirs):
+        return
+    if all(each is None or isinstance(each, dict) for each in sides):
+        for key in {**(before or {}), **(ours or {})}:
+            yield from ((key, *rest) for rest in _replaced_keys(*((each or {}).get(key) for each in sides)))
+    elif all(each is None or isinstance(each, list) for each in sides):
+        before, ours, theirs = (each or [] for each in sides)
+        edited = [each for each in (*before, *ours) if (each in before) != (each in ours)]
+        if before == theirs or any((each in ours) != (each in theirs) for each in edited):
+            yield ()
+    else:
+        yield ()

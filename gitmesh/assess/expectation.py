@@ -1,0 +1,117 @@
+"""What a change is expected to achieve, and the evidence that it is judged by. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from enum import StrEnum
+
+from msgspec import Struct
+
+from gitmesh.assess.status import MeshStatus
+from gitmesh.core.model.condition import Condition, Reason
+
+
+class ExpectedSite(Struct, frozen=True):
+    """A public `url`, and the assignment of the `edge` that serves it."""
+
+    url: str
+    edge: str
+
+
+class Expectation(Struct, frozen=True, kw_only=True):
+    """What must be true for a change to be done. Even the empty expectation needs main to be deployed."""
+
+    # The change itself, which later commits may replace.
+    commit: str = ""
+    images: Mapping[str, Mapping[str, str]] = {}
+    """The images that the commit pins, by assignment and container."""
+
+    # What the reports and probes must show.
+    healthy: bool = False
+    """Whether all of `names` must run without a condition, after the requested pulls and removals."""
+    services: Collection[str] = ()
+    """The assignments that must run the deployed version, or be stopped as declared."""
+    replicas: Collection[str] = ()
+    """Like `services`, but only on nodes that can start them now."""
+    sites: Mapping[str, ExpectedSite] = {}
+    """The sites to probe, by assignment."""
+    must_serve: bool = False
+    """Whether a stopped service or a site without a response is not enough."""
+    reporting: Collection[str] = ()
+    """The nodes that must report the deployment, unless they are unreachable."""
+    paused: str = ""
+    """The node that the change pauses."""
+    restores: Mapping[str, str] = {}
+    """The transfer that restores each of `services`."""
+    rotated: Collection[str] = ()
+    """The assignments whose secrets must have finished rotating."""
+    restore_points: Collection[str] = ()
+    """The assignments whose restore points a node must list."""
+    first_backups: bool = False
+    """Whether everything that is due needs a restore point."""
+    steps: Mapping[str, str] = {}
+    """Work that no report shows, by a key that `Evidence.confirmed` must contain, with a description."""
+
+    # Which problems count.
+    names: Collection[str] = ()
+    """The nodes, modules and assignments whose problems count. By default, the whole mesh."""
+    concerning: Collection[str] | None = None
+    """Narrows those to the problems of these subjects, and those that keep a deployment from a node."""
+    ignored: Collection[Reason] = ()
+    tolerates_earlier: bool = False
+    """Whether to leave out earlier failures of machines and of `scheduled_jobs`."""
+    scheduled_jobs: Collection[tuple[str, str]] = ()
+    """The assignment and name of each job that an update does not run."""
+    known_failures: Collection[Condition] = ()
+    """The failed backups that the change may fix, which count only after the Unix time `fixed_by`."""
+    fixed_by: int = 0
+    awaits_timers: bool = True
+    """Whether to wait for an unreachable node's own pull, and beyond what is usual for any other step."""
+
+
+class SiteAnswer(StrEnum):
+    """What a request shows about a site."""
+
+    VERIFIED = "verified"
+    """The mesh's edge answered without a server error."""
+    ERROR = "error"
+    """The mesh's edge answered with a server error."""
+    ANONYMOUS = "anonymous"
+    """The answer is no error, but may come from an older edge, a CDN or another server."""
+    UNFORWARDED = "unforwarded"
+    """The request did not get through the operator's proxy, which waiting would not fix."""
+    REJECTED = "rejected"
+    """The edge does not accept the request as the operator's proxy forwards it."""
+    UNREACHED = "unreached"
+    """There is no answer, or an error that cannot be attributed to the service."""
+
+
+class SiteProbe(Struct, frozen=True):
+    """The result of one request to a site. `detail` explains any `answer` but `VERIFIED`.
+
+    `untrusted` means that the prober does not trust the certificate. `unresolved` means that the name is not
+    in DNS, so the edge's address was used.
+    """
+
+    answer: SiteAnswer = SiteAnswer.VERIFIED
+    detail: str = ""
+    untrusted: bool = False
+    unresolved: bool = False
+
+
+class Evidence(Struct, frozen=True):
+    """The `status` from the nodes' reports, and whatever else the observer knows."""
+
+    status: MeshStatus
+    probes: Mapping[str, SiteProbe] = {}
+    """The results for the expected sites, by assignment."""
+    awaited: Collection[str] = ()
+    """The nodes whose requested pull has not ended, so that their reports may be outdated."""
+    unreachable: Mapping[str, str] = {}
+    """The error of each node that could not be asked to pull."""
+    is_descendant: bool = False
+    """Whether the deployed commit comes after the expected one."""
+    replaced: Sequence[str] | None = ()
+    """The expected commit's edits that later commits have replaced, or None if those cannot be read."""
+    confirmed: Collection[str] = ()
+    """The expected steps that have ended."""

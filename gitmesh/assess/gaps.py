@@ -1,0 +1,202 @@
+"""Find the parts of an expectation that the evidence does not show to be met. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import StrEnum
+
+from msgspec import Struct
+
+from gitmesh.assess.backups import backups_of
+from gitmesh.assess.expectation import Evidence, Expectation, SiteAnswer
+from gitmesh.assess.relevance import Selection
+from gitmesh.assess.serving import Serving, serving_version
+from gitmesh.assess.status import APPLIED, STOPPED, UNKNOWN, MeshStatus, NodeStatus
+from gitmesh.core.model.condition import MAIN, Reason, Severity
+from gitmesh.core.model.ids import assignment_of, module_of, node_of
+from gitmesh.core.model.transfer import TransferPhase
+
+
+class GapKind(StrEnum):
+    """The values of `unmet[].kind` in schemas/synced.json."""
+
+    REFUSED = "refused"
+    UNAPPROVED = "unapproved"
+    UNDEPLOYED = "undeployed"
+    HISTORY_UNREAD = "history-unread"
+    REPLACED = "replaced"
+    PULLING = "pulling"
+    UNREPORTED = "unreported"
+    CONDITION = "condition"
+    NOT_RUNNING = "not-running"
+    NOT_REMOVED = "not-removed"
+    ROLLING_BACK = "rolling-back"
+    ROTATING = "rotating"
+    RESTORE_CANCELLED = "restore-cancelled"
+    RESTORE_ABORTED = "restore-aborted"
+    NO_RESTORE_POINT = "no-restore-point"
+    BACKUP_FAILED = "backup-failed"
+    STEP = "step"
+    SITE_UNPROBED = "site-unprobed"
+    SITE_UNREACHED = "site-unreached"
+    SITE_ERROR = "site-error"
+    EDGE_DOWN = "edge-down"
+
+
+class Gap(Struct, frozen=True):
+    """An unmet part of an expectation. `subject` is main, a node, an assignment, a secret or a step."""
+
+    kind: GapKind
+    subject: str
+    detail: str = ""
+
+
+_OF_MAIN = {Reason.MAIN_REFUSED: GapKind.REFUSED, Reason.AWAITS_APPROVAL: GapKind.UNAPPROVED}
+_OF_RESTORE = {
+    TransferPhase.CANCELLED: GapKind.RESTORE_CANCELLED,
+    TransferPhase.ABORTED: GapKind.RESTORE_ABORTED,
+}
+
+
+def commit_gaps(expected: Expectation, evidence: Evidence) -> list[Gap]:
+    """Return why the deployment is not, or no longer, that of the expected change."""
+    status = evidence.status
+    if of_main := [each for each in status.conditions if each.subject == MAIN]:
+        return [Gap(_OF_MAIN.get(each.reason, GapKind.UNDEPLOYED), MAIN, each.message) for each in of_main]
+    if not expected.commit or expected.commit == status.commit:
+        return []
+    if evidence.replaced is None:
+        return [Gap(GapKind.HISTORY_UNREAD, MAIN)]
+    # Main also looks deployed if the status could not inspect it. Only a later commit replaces an image.
+    kind = GapKind.REPLACED if evidence.is_descendant else GapKind.UNDEPLOYED
+    images = [Gap(kind, id_, detail) for id_, detail in _other_images(expected, status)]
+    return [*images, *(Gap(GapKind.REPLACED, MAIN, f"has another {each}") for each in evidence.replaced)]
+
+
+def _other_images(expected: Expectation, status: MeshStatus) -> Iterator[tuple[str, str]]:
+    """Yield the services that are declared with other images. A rollout's later stages keep old ones."""
+    rolling_out = {each.module for each in status.rollouts}
+    for id_, images in expected.images.items():
+        if id_ not in status.services:
+            yield id_, "is not assigned"
+        elif module_of(id_) not in rolling_out:
+            for container, image in status.services[id_].images.items():
+                if _digest(images.get(container, image)) != _digest(image):
+                    yield id_, f"has the image {image.partition('@')[0]}"
+
+
+def _digest(image: str) -> str:
+    return image.rpartition("@")[2]
+
+
+def report_gaps(expected: Expectation, evidence: Evidence, selection: Selection) -> Iterator[Gap]:
+    """Yield what the nodes have not reported, or the observer has not confirmed, about the deployment."""
+    status = evidence.status
+    yield from _service_gaps(expected, evidence, selection)
+    yield from _backup_gaps(expected, status)
+    if expected.healthy:
+        yield from (Gap(GapKind.PULLING, each) for each in sorted(evidence.awaited))
+        yield from (Gap(GapKind.CONDITION, each.subject, each.message) for each in selection.conditions)
+        yield from (Gap(GapKind.NOT_REMOVED, id_) for node in selection.nodes for id_ in node.leaving)
+    for node in status.nodes:
+        is_expected = node.node in expected.reporting and node.node not in evidence.unreachable
+        if is_expected and not node.has_accepted(status.seq):
+            yield Gap(GapKind.UNREPORTED, node.node)
+        for id_, transfer in expected.restores.items():
+            if node_of(id_) == node.node and (phase := node.transfers.get(transfer)) in _OF_RESTORE:
+                yield Gap(_OF_RESTORE[phase], id_)
+    for each in selection.after_rollbacks:
+        if each.severity is Severity.WAITING and node_of(each.subject) not in evidence.unreachable:
+            yield Gap(GapKind.ROLLING_BACK, each.subject)
+    for each in status.conditions:
+        if each.reason is Reason.ROTATING and assignment_of(each.subject) in expected.rotated:
+            yield Gap(GapKind.ROTATING, each.subject)
+    for step, description in expected.steps.items():
+        if step not in evidence.confirmed:
+            yield Gap(GapKind.STEP, step, description)
+
+
+def _service_gaps(expected: Expectation, evidence: Evidence, selection: Selection) -> Iterator[Gap]:
+    status, ids = evidence.status, set(expected.services)
+    nodes = {each.node: each for each in status.nodes}
+    if expected.healthy:
+        unnamed = {each for each in status.previews if {each, module_of(each)}.isdisjoint(expected.names)}
+        ids |= selection.ids - unnamed
+    for id_ in expected.replicas:
+        node = nodes.get(node_of(id_))
+        if (
+            node
+            and node.approved
+            and not (node.silent or node.paused or node.note or node.node in evidence.unreachable)
+        ):
+            ids.add(id_)
+    troubled = {subject for each in selection.causes for subject in each.concerns}
+    for id_ in sorted(ids):
+        node = nodes.get(node_of(id_))
+        if id_ in troubled or not (node and node.has_accepted(status.seq) and _runs(node, id_, expected)):
+            yield Gap(GapKind.NOT_RUNNING, id_)
+
+
+def _runs(node: NodeStatus, id_: str, expected: Expectation) -> bool:
+    state = node.assignments.get(id_)
+    if state in (None, APPLIED, STOPPED):
+        return state == APPLIED or (state == STOPPED and not expected.must_serve)
+    # A condition that does not count, such as an earlier job's failure, still determines the state.
+    has_condition = any(each.subject == id_ for each in node.conditions)
+    return has_condition and serving_version(node, id_) is Serving.CURRENT
+
+
+def _backup_gaps(expected: Expectation, status: MeshStatus) -> list[Gap]:
+    sets = backups_of(status).sets if expected.restore_points else {}
+    unlisted = [id_ for id_ in expected.restore_points if not (id_ in sets and sets[id_].points)]
+    gaps = [Gap(GapKind.NO_RESTORE_POINT, id_) for id_ in unlisted]
+    nodes = [each for each in status.nodes if each.approved] if expected.first_backups else []
+    for node in nodes:
+        if not node.has_accepted(status.seq):
+            gaps.append(Gap(GapKind.UNREPORTED, node.node))
+        due = (name for name, each in node.backups.sets.items() if each.due and not each.points)
+        gaps += (Gap(GapKind.NO_RESTORE_POINT, name) for name in due)
+    tolerated = expected.known_failures if status.now <= expected.fixed_by else ()
+    failures = [each for node in nodes for each in node.conditions if each.reason is Reason.BACKUP_FAILED]
+    if gaps:
+        gaps += (Gap(GapKind.BACKUP_FAILED, e.subject, e.message) for e in failures if e not in tolerated)
+    return gaps
+
+
+def site_gaps(expected: Expectation, evidence: Evidence) -> Iterator[Gap]:
+    """Yield what the sites of the services that are not stopped lack."""
+    states = {id_: state for node in evidence.status.nodes for id_, state in node.assignments.items()}
+    for id_, site in expected.sites.items():
+        if states.get(id_, STOPPED) == STOPPED:
+            continue
+        probe = evidence.probes.get(id_)
+        if probe is None:
+            yield Gap(GapKind.SITE_UNPROBED, id_, site.url)
+        elif probe.answer is SiteAnswer.ERROR:
+            yield Gap(GapKind.SITE_ERROR, id_, probe.detail)
+        elif probe.answer in (SiteAnswer.UNREACHED, SiteAnswer.REJECTED) and expected.must_serve:
+            yield Gap(GapKind.SITE_UNREACHED, id_, probe.detail)
+        if probe and site.edge in states and not _edge_serves(site.edge, probe.answer, expected, evidence):
+            yield Gap(GapKind.EDGE_DOWN, site.edge, site.url)
+
+
+def _edge_serves(edge: str, answer: SiteAnswer, expected: Expectation, evidence: Evidence) -> bool:
+    """Return whether any copy of the edge is up. Unless it has answered, that needs a current report."""
+    status = evidence.status
+    for node in status.nodes:
+        for id_ in node.assignments.keys() & status.copies_of(edge):
+            version = serving_version(node, id_)
+            if version is Serving.NONE or (version is Serving.STOPPED and expected.must_serve):
+                continue
+            if answer is SiteAnswer.VERIFIED or _has_current_report(node, id_, evidence):
+                return True
+    return False
+
+
+def _has_current_report(node: NodeStatus, id_: str, evidence: Evidence) -> bool:
+    if node.silent or node.node in evidence.awaited or node.assignments[id_] == UNKNOWN:
+        return False
+    # `systemctl stop` pauses a service, and its node then says nothing about its containers.
+    if any((each.subject, each.reason) == (id_, Reason.ASSIGNMENT_PAUSED) for each in node.conditions):
+        return False
+    return node.has_accepted(evidence.status.seq) or bool(node.paused)

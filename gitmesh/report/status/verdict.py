@@ -1,0 +1,107 @@
+"""Describe a verdict: the stages of a change that is under way, and what a finished wait still lacks."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from gitmesh.assess.causes import Cause, fold_causes
+from gitmesh.assess.gaps import Gap, GapKind
+from gitmesh.assess.overview import describe_cause
+from gitmesh.assess.serving import serving_lines
+from gitmesh.assess.verdict import ChangeVerdict
+from gitmesh.core.model.condition import Reason, Severity
+
+_MAX_SITES = 5
+_ROTATING, _STARTING, _CONNECTING = (
+    "secrets are being rotated",
+    "{subject} is starting",
+    "the nodes are connecting",
+)
+_STAGES = {
+    Reason.AWAITS_PULL: "{subject} is fetching the deployment",
+    Reason.TRANSFER_FAILED: "{subject} is preparing to transfer its data",
+    **dict.fromkeys((Reason.ROTATING, Reason.CREDENTIAL_EXPOSED), _ROTATING),
+    **dict.fromkeys(
+        (Reason.AWAITS_VAULT, Reason.AWAITS_PROVIDER), "{subject} is waiting for its secrets and providers"
+    ),
+    **dict.fromkeys(
+        (Reason.STARTING, Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY), _STARTING
+    ),
+    **dict.fromkeys(
+        (Reason.BACKEND_DOWN, Reason.AWAITS_BACKEND, Reason.PORT_BLOCKED, Reason.PORT_UNREACHABLE), _STARTING
+    ),
+    **dict.fromkeys((Reason.TUNNEL_SILENT, Reason.NODE_UNREACHABLE), _CONNECTING),
+}
+"""The stage of each reason whose message would read as an error, or change at every step."""
+_GAPS = {
+    GapKind.HISTORY_UNREAD: "main has later commits, which cannot be fetched",
+    GapKind.REPLACED: "a later commit replaced this change: {subject} {detail}",
+    GapKind.UNREPORTED: "{subject} has not reported yet",
+    GapKind.NOT_RUNNING: "{subject} is not running yet",
+    GapKind.NOT_REMOVED: "{subject} is not removed yet",
+    GapKind.ROLLING_BACK: "{subject} failed, and its previous version is starting",
+    GapKind.ROTATING: _ROTATING,
+    GapKind.NO_RESTORE_POINT: "{subject} has no restore point yet",
+    GapKind.STEP: "{detail}",
+    GapKind.SITE_UNREACHED: "{detail}",
+    GapKind.SITE_ERROR: "{detail}",
+    GapKind.EDGE_DOWN: "{subject} is not known to serve {detail}",
+}
+"""The sentence for each gap that neither the status nor the command describes."""
+
+
+def stage_lines(verdict: ChangeVerdict, lasting: Collection[Cause]) -> Iterator[str]:
+    """Yield what the change waits for. Of the failures, only the `lasting` ones are mentioned."""
+    if verdict.gaps_of(GapKind.UNDEPLOYED) and not (verdict.is_deployed or verdict.status.controller):
+        yield "no node runs the controller, so CI or a git hook must deploy main"
+    failures = {each.condition for each in lasting}
+    for cause in fold_causes(verdict.selection.causes):
+        condition, others = cause.condition, f" (and {len(cause.alike)} more)" * bool(cause.alike)
+        stage = _STAGES.get(condition.reason, "{subject} {message}")
+        if condition.severity is Severity.WAITING or condition.reason is Reason.CREDENTIAL_EXPOSED:
+            yield stage.format(subject=condition.subject, message=condition.message) + others * ("{" in stage)
+        elif condition.severity is Severity.OVERDUE or condition in failures:
+            yield describe_cause(cause) + others
+    for gap in _unexplained(verdict):
+        if gap.kind is GapKind.EDGE_DOWN:
+            yield f"asking {gap.subject} whether it is serving"
+        else:
+            yield _describe_gap(gap)
+    yield from _vault_notes(verdict)
+
+
+def closing_lines(verdict: ChangeVerdict) -> list[str]:
+    """Return what the final status does not show: the remaining gaps, then the caveats."""
+    gaps = () if verdict.is_done else dict.fromkeys(map(_describe_gap, _unexplained(verdict)))
+    return [*gaps, *_vault_notes(verdict), *caveat_lines(verdict)]
+
+
+def caveat_lines(verdict: ChangeVerdict) -> list[str]:
+    """Return lines for unreachable nodes, services that run another version, and unverified sites."""
+    nodes = [f"unreachable: {node}: {error}" for node, error in sorted(verdict.evidence.unreachable.items())]
+    return [*nodes, *serving_lines(verdict.overview.status), *unverified_lines(verdict)]
+
+
+def unverified_lines(verdict: ChangeVerdict) -> list[str]:
+    described = {each.subject for each in verdict.gaps_of(GapKind.SITE_UNREACHED)}
+    lines = [f"unverified: {why}" for id_, why in sorted(verdict.unverified.items()) if id_ not in described]
+    if len(lines) > _MAX_SITES:
+        lines[_MAX_SITES - 1 :] = [f"unverified: {len(lines) - _MAX_SITES + 1} more sites"]
+    return lines
+
+
+def _unexplained(verdict: ChangeVerdict) -> list[Gap]:
+    """Return the gaps with a sentence. Any problem says better why a service or node is not ready."""
+    explained = (GapKind.NOT_RUNNING, GapKind.UNREPORTED) if verdict.selection.causes else ()
+    return [each for each in verdict.gaps if each.kind in _GAPS and each.kind not in explained]
+
+
+def _describe_gap(gap: Gap) -> str:
+    return _GAPS[gap.kind].format(subject=gap.subject, detail=gap.detail)
+
+
+def _vault_notes(verdict: ChangeVerdict) -> list[str]:
+    """Return why the vault rejects a service's supplied secret, which only a note of its node explains."""
+    waiting = [each.subject for each in verdict.selection.conditions if each.reason is Reason.AWAITS_VAULT]
+    notes = (note for node in verdict.status.nodes for note in node.notes)
+    return [note for note in notes if any(f"{id_}." in note for id_ in waiting)]

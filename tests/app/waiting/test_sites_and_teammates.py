@@ -1,0 +1,250 @@
+"""A change fails on a broken site or a teammate's replacement, with the real commands and wait."""
+
+import json
+import socket
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import jsonschema
+import pytest
+from msgspec.structs import replace
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.waiting.await_restore import await_restore
+from gitmesh.app.waiting.await_service import await_service
+from gitmesh.app.waiting.pushed_change import replaced_edits
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assets import asset
+from gitmesh.core.model.behind_proxy import PROBE_HEADER, PROBE_OK
+from gitmesh.core.model.condition import MAIN, Reason
+from gitmesh.images.registry import RemoteImage
+from tests.app.publish.team import Team
+from tests.app.release.scripted_engine import DIGEST, ScriptedEngine
+from tests.app.waiting.scripted_nodes import ScriptedNodes, failed
+from tests.app.waiting.shop_mesh import (
+    ASSIGNMENT,
+    EDGE,
+    HOST,
+    MESH,
+    MODULE,
+    NEW,
+    OLD,
+    SHOP,
+    THEIRS,
+    module,
+    reports,
+)
+from tests.cli.mesh_setup import gitmesh
+from tests.cli.small_mesh import commit, git, write_mesh
+
+pytestmark = pytest.mark.integration
+
+SCHEMA = json.loads((asset("schemas") / "synced.json").read_text())
+RELEASED = f"ghcr.io/example/shop:2@{DIGEST}"
+
+
+def answer(code, mark=PROBE_OK):
+    return SimpleNamespace(status=code, headers={PROBE_HEADER: mark} if mark else {})
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory):
+    return Team.create(tmp_path_factory.mktemp("team"), MESH)
+
+
+@pytest.fixture
+def team(original, tmp_path):
+    return original.copy_to(tmp_path / "team")
+
+
+@pytest.fixture
+def nodes(monkeypatch):
+    (scripted := ScriptedNodes(monkeypatch)).report(reports())
+    return scripted
+
+
+@pytest.fixture
+def site(monkeypatch):
+    """The response to every request, which by default comes from the mesh's edge."""
+    monkeypatch.setattr(socket, "create_connection", Mock(side_effect=AssertionError))
+    monkeypatch.setattr("gitmesh.app.nodes.site.request_page", request := Mock(return_value=answer(200)))
+    return request
+
+
+@pytest.fixture(params=["set", "release"])
+def change(request, team, nodes, site, tmp_path, monkeypatch):
+    """A function that changes the shop, checks the exit code, and returns the sync's result or the text."""
+    words = ["set", "shop", "title=Sale", "--sync"]
+    if request.param == "release":
+        ScriptedEngine.install(tmp_path / "engine", monkeypatch)
+        monkeypatch.setattr("gitmesh.images.registry.SKOPEO", "true")
+        monkeypatch.setattr("gitmesh.images.registry.inspect", Mock(return_value=RemoteImage(DIGEST)))
+        commit(source := write_mesh(tmp_path / "shop", {"Dockerfile": "FROM scratch\n"}))
+        words = ["release", "shop", source, "--arch=amd64"]
+
+    def run(code, form="json"):
+        done = gitmesh(*words, f"--repo={team.mesh}", f"--format={form}")
+        assert done.exit_code == code, (done.output, done.exception)
+        if form == "text":
+            return done.stdout
+        run.document = json.loads(done.stdout)
+        jsonschema.validate(run.document["sync"], SCHEMA)
+        return run.document["sync"]
+
+    run.name = request.param
+    return run
+
+
+def pushing(team, files, image=RELEASED, **changes):
+    """Return a script in which a teammate pushes during the wait, and that commit is deployed."""
+    pushed = []
+
+    def report():
+        pushed[:] = pushed or [team.teammate_pushes(files)]
+        return replace(reports(image), commit=pushed[0], **changes)
+
+    return report
+
+
+def kinds(result):
+    return [each["kind"] for each in result["unmet"]]
+
+
+# --- Sites ---
+
+
+def test_a_change_requests_its_own_site_once(change, site, nodes):
+    result = change(0)
+    assert (result["verdict"], result["unverified_sites"]) == ("done", {})
+    assert [each.args[0] for each in site.call_args_list] == [HOST]
+
+
+def test_a_gateway_error_fails_the_change_unless_it_ends_soon(change, site, nodes):
+    site.return_value = answer(502)
+    result = change(1)
+    assert (result["result"], kinds(result)) == ("failed", ["site-error"]) and nodes.readings < 10
+    site.side_effect = [answer(502), answer(503), *[answer(302)] * 9]
+    assert change(0)["result"] == "healthy"
+
+
+@pytest.mark.parametrize("response", [answer(200, None), answer(502, None), socket.gaierror()])
+def test_an_unverified_site_only_warns_while_the_edge_is_up(change, site, nodes, response):
+    site.side_effect = [response] * 20
+    result = change(0)
+    assert (result["result"], list(result["unverified_sites"]), result["unreachable_sites"]) == (
+        "healthy",
+        [SHOP],
+        {},
+    )
+    nodes.report(reports(delphi={"conditions": [failed(EDGE, Reason.CONTAINER_ENDED)]}))
+    assert change(1)["result"] == "failed"
+
+
+def test_an_edge_that_died_since_its_report_is_asked_again(team, site, nodes):
+    def report():
+        is_fresh = "delphi" in nodes.finished
+        conditions = [failed(EDGE, Reason.CONTAINER_ENDED)] * is_fresh
+        return replace(reports(delphi={"conditions": conditions}), vault="")
+
+    site.side_effect = socket.gaierror
+    nodes.report(report)
+    done = gitmesh("sync", "shop", f"--repo={team.mesh}", "--format=json")
+    assert (done.exit_code, kinds(json.loads(done.stdout))) == (1, ["edge-down"])
+
+
+@pytest.mark.parametrize(("code", "exit_code"), [(403, 0), (501, 0), (500, 1), (504, 1)])
+def test_a_sync_of_the_mesh_requests_every_site(team, site, nodes, code, exit_code):
+    site.return_value = answer(code)
+    assert gitmesh("sync", "--wait=1", f"--repo={team.mesh}").exit_code == exit_code
+    assert {each.args[0] for each in site.call_args_list} == {HOST, "git.example.org"}
+
+
+def test_a_restore_fails_if_its_site_does(team, site, nodes):
+    assert await_restore(team.mesh, [SHOP], 9, print, probes_sites=True)
+    site.return_value = answer(502)
+    with pytest.raises(CommandError, match="502"):
+        await_restore(team.mesh, [SHOP], 9, print, probes_sites=True)
+
+
+# --- Teammates ---
+
+
+def test_a_later_commit_that_keeps_the_change_is_no_failure(change, team, nodes):
+    def report():
+        edited = team.on_origin(ASSIGNMENT).replace(HOST, "store.example.org")
+        nodes.report(pushing(team, {ASSIGNMENT: edited}, conditions=[failed(MAIN, Reason.MAIN_REFUSED)]))
+        return nodes.script[0]()
+
+    nodes.report(report)
+    assert change(0)["verdict"] == "done"
+
+
+@pytest.mark.parametrize("form", ["json", "text"])
+def test_a_replaced_image_or_setting_fails_the_change(change, team, nodes, form):
+    theirs = {MODULE: module(THEIRS), ASSIGNMENT: f"{MESH[ASSIGNMENT]}  title: Closed\n"}
+    nodes.report(pushing(team, theirs, THEIRS))
+    result = change(1, form)
+    if form == "text":
+        assert "  image " not in result and "  address " not in result
+    else:
+        assert (result["result"], result["verdict"], change.document.get("image")) == (
+            "failed",
+            "superseded",
+            None,
+        )
+
+
+@pytest.mark.parametrize("change", ["release"], indirect=True)
+def test_a_repeated_release_still_expects_its_image(change, team, nodes):
+    change(0)
+    team.teammate_pushes({"notes.txt": ""})
+    git(team.mesh, "pull", "-q")
+    nodes.report(pushing(team, {"notes.txt": "an override"}, THEIRS))
+    result = change(1)
+    assert (result["verdict"], change.document["changed"]) == ("superseded", False)
+
+
+def test_a_change_that_is_reverted_before_its_deployment_is_superseded(change, team, nodes):
+    before = team.branches()["main"]
+
+    def report():
+        team.teammate_pushes({MODULE: MESH[MODULE], ASSIGNMENT: MESH[ASSIGNMENT]})
+        return replace(reports(OLD), commit=before)
+
+    nodes.report(report)
+    assert change(1)["verdict"] == "superseded"
+
+
+def test_add_fails_if_its_image_is_replaced(team, site, nodes):
+    team.commit({MODULE: module(NEW)})
+    git(team.mesh, "push", "-q")
+    nodes.report(pushing(team, {"notes.txt": ""}, THEIRS))
+    with pytest.raises(CommandError) as raised:
+        await_service(open_mesh(team.mesh), SHOP, None, 1, print)
+    assert raised.value.command.startswith("git log")
+
+
+@pytest.mark.parametrize(
+    ("path", "before", "ours", "theirs", "is_replaced"),
+    [
+        ("a.yaml", "a: 1", "a: 2", "a: 2\nb: 1", False),
+        ("a.yaml", "a: 1\nb: 1", "a: 2\nb: 1", "a: 2\nb: 2", False),
+        ("a.yaml", "a: 1", "a: 2", "a: 3", True),
+        ("a.yaml", None, "a: {b: 1}", "a: {b: 1, c: 1}", False),
+        ("a.yaml", None, "a: {b: 1}", "a: {c: 1}", True),
+        ("a.yaml", "a: 1\nb: 1", "a: 1", "a: 1\nb: 2", True),
+        ("a.yaml", "a: [x]", "a: [x, y]", "a: [y, z]", False),
+        ("a.yaml", "a: [x]", "a: [x, y]", "a: [x, z]", True),
+        ("a.yaml", "a: [x, y]", "a: [x]", "a: [y, x, z]", True),
+        ("a.yaml", "a: [x, y]", "a: [y, x]", "a: [x, y]", True),
+        ("a.yaml", None, "", None, True),
+        ("a.yaml", "a: 1", None, "a: 2", True),
+        ("a.conf", "x\ny", "x\nz", "w\nz", False),
+        ("a.conf", "x\ny", "x\nz", "x\nw", True),
+    ],
+)
+def test_only_edits_of_the_same_value_replace_each_other(team, path, before, ours, theirs, is_replaced):
+    if before is not None:
+        team.commit({path: before})
+    commits = [team.commit({path: each}) for each in (ours, theirs)]
+    assert bool(list(replaced_edits(team.mesh, *commits))) is is_replaced
