@@ -34,7 +34,6 @@ from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.report.screen import PIPE, Screen
 from gitmesh.report.status.backups import backup_summary
-from gitmesh.report.status.node_details import node_lines
 from gitmesh.report.status.ssh_commands import Ssh, hint_with_ssh, with_ssh
 from gitmesh.text.safe import safe
 from gitmesh.text.wording import MANY_NODES, join_with_and, pluralize, short_time
@@ -140,6 +139,8 @@ def render(
         notes += _labelled("note", note, screen)
     details = list(screen.wrap(_deploy_line(overview), indent=2))
     if lists_nodes:
+        from gitmesh.report.status.node_details import node_lines  # imported late to keep `status` fast
+
         details += node_lines(status, overview.states, ssh, screen)
     else:
         for note in _note_lines(status.nodes):
