@@ -5,16 +5,20 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.app.backup import reassign, restore_point
+from gitmesh.app.backup import extract, reassign, restore_point
 from gitmesh.app.backup.replacements import current_node
 from gitmesh.app.backup.restore_point import RestoreOptions, request_restore
+from gitmesh.app.edits import restore_request
 from gitmesh.app.edits.lost_data import plan_lost_services
 from gitmesh.app.edits.restore_request import reset_images, saved_data
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.forced_rotations import Exposure
 from gitmesh.assess.backups import RemovedApplication
 from gitmesh.core.model.refusal import Code
+from gitmesh.host.backup.restic import BackupError
+from gitmesh.host.pull.backups.removed_backup import RemovedBackup
 from tests.app.backup_site import DIARY, NOTES, SHOP, STAGE, WIKI, site  # noqa: F401 - a fixture
+from tests.stubs import stub
 from tests.world import git
 
 # ruff: noqa: F811 - fixtures
@@ -137,3 +141,23 @@ def test_a_returning_service_replaces_what_each_former_node_knew(monkeypatch):
     assert reassign.find_exposed_secrets(after, NOTES) == Exposure(
         {"sql": 4, "token": 2}, cut_off={"sql"}, read_once=["key"], issued=["api"], history_gap="gap"
     )
+
+
+@pytest.mark.parametrize(("pins", "can_override"), [(None, True), ({"app": "1.0"}, False)])
+def test_data_is_not_restored_for_images_that_cannot_be_selected(monkeypatch, pins, can_override):
+    stub(monkeypatch, restore_request, earlier_pins=pins, can_override_images=can_override)
+    with pytest.raises(CommandError):
+        restore_request.copy_images(Mock(), Mock(), Mock(), Mock())
+
+
+def test_a_removed_service_is_not_extracted_from_an_outdated_list_of_points(tmp_path, monkeypatch):
+    job = Mock(RemovedBackup, state=Mock(), bundle=None, refresh=Mock(side_effect=BackupError("offline")))
+    job.name = "notes"
+    calls = stub(monkeypatch, extract, read_installation=None, _select_job=job, select_point=None)
+    stub(monkeypatch, extract.LocalNode, read=None)
+    with (
+        pytest.raises(CommandError),
+        extract._read_here(extract.ExtractRequest("notes", "", None, True), tmp_path),
+    ):
+        pass
+    assert job.refresh.called and not calls.select_point.called

@@ -1,5 +1,6 @@
 """A recovery keeps what has survived, signs only its own change, and stops where a person must act."""
 
+from contextlib import nullcontext
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -218,3 +219,28 @@ def test_a_replaced_vault_cannot_sign_for_a_later_epoch(tmp_path, monkeypatch):
         with pytest.raises(VerificationError):
             mesh_archive.verify_archive(tmp_path, digest)
     assert [each.kwargs["keys"] for each in read.call_args_list] == [["key 2"]]
+
+
+@pytest.mark.parametrize("is_node", [False, True])
+@pytest.mark.parametrize("failing", ["fetch_mesh", "_check_root_keys", "machine", "_plan", "confirm", None])
+def test_a_clone_remains_only_after_every_check_and_the_operators_consent(
+    tmp_path, monkeypatch, is_node, failing
+):
+    nothing = ["read_key", "installation_steps", "run_steps", "ssh_address", "_clone_backup"]
+    nothing += ["_check_root_keys", "_check_runs_vault", "_check_ports"]
+    empty = dict.fromkeys(["machine_obstacles", "machine_conflicts", "_release_obstacles"], ())
+    survey = Mock(is_node=lambda: is_node, one=lambda _: is_node)
+    calls = stub(
+        monkeypatch, planning, survey_first_node=survey, _plan=Mock(), **dict.fromkeys(nothing), **empty
+    )
+    calls._clone_backup.side_effect = lambda clone, *_, **__: clone.mkdir() or Mock()
+    monkeypatch.setattr(planning, "BackupReader", lambda *_: calls)
+    if failing:
+        name = ("_check_runs_vault" if is_node else "_check_ports") if failing == "machine" else failing
+        getattr(calls, name).side_effect = BackupError("") if name == "fetch_mesh" else CommandError("")
+    fields = {"keys": [], "recovery_key": Path(), "lost": ["athens"], "folder": tmp_path / "mesh"}
+    options = RecoverOptions(url=PLAN.url, host=PLAN.host, root_sha256="digest", **fields)
+    with pytest.raises(CommandError) if failing else nullcontext():
+        planning.prepare_recovery(options, Mock(), Mock(), calls.confirm)
+    assert list(tmp_path.iterdir()) == ([] if failing else [tmp_path / "mesh"])
+    assert calls.run_steps.called != is_node and calls.fetch_mesh.call_args.args[1] == "digest"

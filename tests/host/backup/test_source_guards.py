@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.core.model.backup import BackupSet, FinalSpec, Manifest, Point, SavedDump
+from gitmesh.core.model.backup import BackupSet, BackupStatus, FinalSpec, Manifest, Point, SavedDump
 from gitmesh.core.model.codec import encode_document
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
 from gitmesh.host.backup import point_source, restore_space
@@ -16,12 +16,14 @@ from gitmesh.host.backup.point_source import PointSource
 from gitmesh.host.backup.restic import BackupError
 from gitmesh.host.backup.restore_space import SpaceNeed, check_space
 from gitmesh.host.backup.saved_items import PathMissingError
+from gitmesh.host.backup.state import SetState
 from gitmesh.host.data.drivers.base import NoSpaceError, NotYetError, RehearsalError, TransferError
 from gitmesh.host.node.home import BusyError
 from gitmesh.host.pull.backups import final_backup
 from gitmesh.host.pull.backups.final_backup import FinalBackup
 from gitmesh.host.pull.backups.removed_backup import RemovedBackup
 from gitmesh.trust.secret import Secret
+from tests.stubs import stub
 
 SHOP, STAGE = "shop@athens", "stage@athens"
 EMPTY = Manifest(assignment=SHOP, commit="")
@@ -231,3 +233,16 @@ def test_a_purge_empties_every_generation_unless_the_storage_is_append_only(is_a
     job(RemovedBackup, spec=spec, _kept=Mock(passwords=repositories), repository=repositories.get)._delete()
     deletions = [tuple(call)[:2] for each in repositories.values() for call in each.method_calls]
     assert deletions == ([] if is_append_only else [("forget", (["a", "b"],)), ("run", ("prune",))])
+
+
+def test_the_final_point_sorts_after_every_point_from_a_plausible_clock(tmp_path, monkeypatch):
+    points = tuple(Point(generation=1, time=each, id="") for each in (90, 150, 10**9))
+    regular = SetState(opened=True, status=BackupStatus(points=points))
+    calls = stub(monkeypatch, final_backup, applied_as=False, load_state=regular, save_state=None)
+    final = final_job(
+        root=Mock(path=tmp_path), in_containers=False, _take=lambda _, now: replace(points[0], time=now)
+    )
+    final.state.status = BackupStatus()
+    final.perform(final_backup.BackupTask.BACKUP, 100, manual=False)
+    assert (final.status.point.time, final.status.pending) == (151, False)
+    assert not calls.save_state.call_args.args[2].opened
