@@ -62,7 +62,8 @@ def new_warnings(checked: CheckedMesh) -> list[str]:
     found = sort_refusals(mesh_warnings(after, checked.resolution))
     if not found:
         return []
-    before = open_mesh(after.folder, "origin/main", like=after)
+    main = git_output(after.folder, "rev-parse", "--verify", "origin/main")
+    before = open_mesh(after.folder, main or "HEAD", like=after)  # a new mesh is not on origin yet
     resolution, refusals = before.resolve()
     known = (
         set() if refusals else {(each.subject, each.message) for each in mesh_warnings(before, resolution)}
