@@ -207,7 +207,7 @@ def move_steps(loss: Loss) -> list[str]:
             f"# as root on {loss.to}: gitmesh vault keys --format json > ~/vault.json; copy that file here"
         )
         steps.append(f"gitmesh trust vault --node {loss.to} --public ~/vault.json --key ROOT_KEY")
-    steps.append(f"git add -A && git commit -m '{loss.node} is lost' && git push")
+    steps.append("gitmesh sync --commit")
     if _VAULT in loss.seats:
         steps.append(f"# once that is deployed, on {loss.to}: sudo gitmesh vault recover --key RECOVERY_KEY")
     moved: dict[str, str] = {}
@@ -221,7 +221,7 @@ def move_steps(loss: Loss) -> list[str]:
         steps.append("# without restore points, restore each backup to the path that status shows; then:")
         steps.append("git fetch")
         steps += [f"gitmesh assign {module_of(id_)} {loss.to}{options}" for id_, options in moved.items()]
-        steps.append("git add -A && git commit -m 'Confirm the restored data' && git push")
+        steps.append("gitmesh sync --commit")
     return [*steps, f"# once all services are running: git rm nodes/{loss.node}.yaml"]
 
 

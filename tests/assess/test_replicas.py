@@ -323,6 +323,7 @@ def test_a_lost_lead_stops_nothing_and_is_replaced_by_a_replica():
         "gitmesh set caddy@athens replicas=",
         "gitmesh move shop@delphi athens",
         "gitmesh set shop@athens replicas=sparta",
+        "gitmesh sync --commit",
     ]
 
 

@@ -109,6 +109,18 @@ def test_an_operation_asks_once(asked, name):
     assert git(asked.world.bare, "branch", "--list", "*-*")
 
 
+def test_forge_setup_asks_before_it_creates_anything(asked):
+    asked.typed = "n\n"
+    assert asked.forge_setup() == 1 and asked.output.count("? [") == 1, asked.output
+    assert not pushed(asked) and {method for method, *_ in asked.forge.requests} == {"GET"}
+
+
+@pytest.mark.parametrize("value", ["--dry-run", "--wait", "-y", "-Xy"])
+def test_a_value_that_became_an_option_is_still_a_value(attempt, value):
+    assert run(attempt, f"set notes env.FLAGS {value}") == 0
+    assert value in (attempt.world.mesh / ASSIGNMENT).read_text()
+
+
 def test_ctrl_c_at_a_real_terminal_pushes_nothing(asked):
     code, said = run_on_terminal(asked.world.mesh, *SET.split(), question=QUESTION.encode(), given=b"\x03")
     assert code == 130, said

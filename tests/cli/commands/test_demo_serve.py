@@ -149,7 +149,7 @@ def test_tutorial_works_as_written(demo: ServedDemo) -> None:
                 refusals.append(refusal)
             elif not line.startswith(("cd ", "gitmesh demo")):
                 demo.succeed(line)
-            if "sync" in line:
+            if "sync" in line and "--no-sync" not in line:
                 pages.append((demo.shown('"greeting">(.*)<'), demo.shown("<code>(.*)</code>")))
 
     assert refusals == ["refused[no-provider]", "refused[ambiguous-provider]"]
