@@ -2,6 +2,7 @@
 
 import pytest
 
+from gitmesh.cli.output.given_options import ChangeOptions
 from gitmesh.core.model.format_versions import V0_6
 from tests.app.publish.commands import ASSIGNMENT
 from tests.cli.terminal import run_on_terminal
@@ -10,6 +11,7 @@ from tests.world import git
 pytestmark = pytest.mark.integration
 
 QUESTION, SET = "[p]ull request", "set notes env.A=b"
+IN_TERMINAL = property(lambda options: options.form == "text")
 SHOP = "assignments/athens/shop.yaml"
 
 
@@ -22,7 +24,7 @@ def asked(attempt):
     world.edit("assignments/delphi/gitmesh-controller.yaml", ["grants"], ["host-job"])
     world.commit_push()
     git(world.mesh, "tag", "start")
-    attempt.patch("gitmesh.cli.output.prompts.is_interactive", lambda: True)
+    attempt.patch(ChangeOptions, "can_ask", IN_TERMINAL)
     return attempt
 
 
@@ -58,7 +60,7 @@ def test_an_option_keeps_the_default_without_a_question(asked, option):
 
 
 def test_a_mesh_without_the_setting_is_not_asked(attempt):
-    attempt.patch("gitmesh.cli.output.prompts.is_interactive", lambda: True)
+    attempt.patch(ChangeOptions, "can_ask", IN_TERMINAL)
     assert run(attempt, SET) == 0 and run(attempt, "sync --commit") == 0
 
 

@@ -16,7 +16,7 @@ from gitmesh import fsops
 from gitmesh.app.edits import save_edits as written
 from gitmesh.cli.commands import assign
 from gitmesh.cli.main import cli, main
-from gitmesh.cli.output import prompts
+from gitmesh.cli.output.given_options import ChangeOptions
 from gitmesh.repo.yaml.document import read
 from gitmesh.trust.keys import AgeKey
 from gitmesh.trust.secret import Secret
@@ -51,8 +51,8 @@ def write_supplied_secret(mesh: Path, name: str) -> None:
 
 @pytest.fixture
 def terminal(monkeypatch: pytest.MonkeyPatch) -> None:
-    for command in (assign, prompts):
-        monkeypatch.setattr(command, "is_interactive", lambda: True)
+    monkeypatch.setattr(assign, "is_interactive", lambda: True)
+    monkeypatch.setattr(ChangeOptions, "can_ask", property(lambda options: options.form == "text"))
 
 
 # --- Valid edits --------------------------------------------------------------------------------------
