@@ -42,7 +42,9 @@ MESH = {
     MODULE: module(OLD),
     ASSIGNMENT: f"values:\n  web.name: {HOST}\n",
 }
-SAVED = BackupReport({SHOP: BackupStatus(points=(Point(generation=1, time=APPROVED, id="4f2a9c1e"),), due=APPROVED)})
+SAVED = BackupReport(
+    {SHOP: BackupStatus(points=(Point(generation=1, time=APPROVED, id="4f2a9c1e"),), due=APPROVED)}
+)
 
 
 def reports(image=NEW, **changes):
