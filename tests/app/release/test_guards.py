@@ -18,6 +18,7 @@ from gitmesh.app.release.request import ReleaseResult
 from gitmesh.app.release.source import open_source
 from gitmesh.app.release.supersede import ReleaseLabel, supersede_releases
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.cli.output.given_options import ChangeOptions
 from gitmesh.cli.release_output import finish_release
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.image_overrides import module_with_images
@@ -253,9 +254,11 @@ OPENED, STRANDED = PushedBranch("b", "https://forge.example/1"), PushedBranch("b
     ],
 )
 def test_an_undeployed_release_succeeds_only_as_a_requested_pull_request(
-    original, asked_for_request, result, code
+    original, monkeypatch, asked_for_request, result, code
 ):
-    request = Mock(service=Mock(folder=original.mesh, pull_request=asked_for_request))
+    options = ChangeOptions(pr=asked_for_request)
+    monkeypatch.setattr("gitmesh.cli.release_output.change_options", lambda: options)
+    request = Mock(service=Mock(folder=original.mesh))
     request.source = Mock(commit=None, is_uncommitted=False)
     assert finish_release(request, result, "json", set()) == code
 
