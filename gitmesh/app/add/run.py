@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import nullcontext
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -17,18 +18,12 @@ from gitmesh.app.add.draft import Addition, DraftListener, changed_paths
 from gitmesh.app.add.image import ImageAddition, with_digest, with_image
 from gitmesh.app.add.image_request import ImagePrompter, ImageRequest
 from gitmesh.app.add.instance import source_module
-from gitmesh.app.add.proposed_options import (
-    ProposedOptions,
-    digest_options,
-    proposed_options,
-    remember_options,
-)
 from gitmesh.app.add.unfinished import added_node, adds_only
 from gitmesh.app.add.variables import check_draft, prepare_with_variables, rehearse
 from gitmesh.app.add.wiring import Connection, connections
 from gitmesh.app.edits.assign import AssignOptions, AssignPrompter, replica_warning_notes
-from gitmesh.app.edits.save_edits import changes_between, is_dry_run, stop_if_dry_run
-from gitmesh.app.errors import CommandError
+from gitmesh.app.edits.save_edits import Changes, changes_between, is_dry_run, stop_if_dry_run
+from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.images.bundled import (
     PinnedFiles,
     bundled_consumers,
@@ -36,10 +31,10 @@ from gitmesh.app.images.bundled import (
     untested_notes,
     update_notes,
 )
+from gitmesh.app.log import warn
 from gitmesh.app.nodes.proxy_setup import proxy_instructions
 from gitmesh.app.nodes.site import Site, first_login, read_secret
 from gitmesh.app.publish.base import Base, prepare_clone
-from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.publish.publisher import MeshChange, commit_without_push, publish, review_change
 from gitmesh.app.publish.pull_requests import PushedBranch, ensure_pull_request, proposed_changes
 from gitmesh.app.remote.access import Route, require_real_mesh, route_to
@@ -49,10 +44,14 @@ from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.expectation import SiteAnswer, SiteProbe
-from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.ids import assignment_path, node_of
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
+from gitmesh.text.safe import safe
 from gitmesh.trust.secret import Secret
+
+_ModuleChanges = Callable[[Checkout], Changes]
+"""A function that returns what a request's image and its options would change in an existing module."""
 
 
 class AddRequest(Struct, frozen=True, kw_only=True):
@@ -74,19 +73,6 @@ class AddRequest(Struct, frozen=True, kw_only=True):
     """A `.env` file with variables for the service."""
     image: ImageRequest | None = None
     """The image from which to write the module `instance_of` or `name`, unless the mesh has that module."""
-    options_digest: str | None = None
-    """Identifies the options as the operator gave them. It is empty if there are none."""
-
-    def with_digest(self, *others: object) -> AddRequest:
-        """Return the request with `options_digest`. `others` are further options, or false if not given."""
-        if self.options_digest is not None:
-            return self
-        image = self.image and (self.image.reference, self.image.options)
-        options = (self.wishes != AssignOptions() and self.wishes, self.instance_of, image, *others)
-        if not any((*options, self.secrets, self.variable_file)):
-            return replace(self, options_digest="")
-        digest = digest_options(self.name, options, self.secrets, self.variable_file)
-        return replace(self, options_digest=digest)
 
 
 class AddResult(Struct, frozen=True, kw_only=True):
@@ -139,11 +125,8 @@ def add_service(
         require_real_mesh(request.folder, "add")
     base = _update_clone(request, listener)
     head, tree = open_mesh(request.folder, base.commit), open_mesh(request.folder)
-    request = request.with_digest()
-    if proposed := find_proposed(request, base, head):
+    if proposed := find_proposed(request, base, head, listener, partial(_image_changes, request, listener)):
         return proposed
-    if earlier := _proposals(request, base, head):  # a correction also waits for a merge
-        request = replace(request, pull_request=True)
     source = source_module(tree, name, request.instance_of)
     alerts = None
     if is_bundled_alerts(tree, source) and not request.image:
@@ -178,12 +161,6 @@ def add_service(
         change = replace(change, files=with_digest(change.files, image.image, request.image.push()))
         after = after.with_files(change.files)
     added = _publish(request, base, change, node, listener)
-    if added and added.pull_request:
-        branch, drafts = added.pull_request.branch, changed_paths(head, tree) & change.files.keys()
-        remember_options(request.folder, branch, ProposedOptions(request.options_digest or "", drafts))
-        added = replace(
-            added, notes=[*added.notes, *(_replaced_note(each) for each in earlier if each != branch)]
-        )
     if added is None and alerts:
         added = _test_alerts(request, after, node, listener)
     added = added or _wait_until_running(request, after, node, listener)
@@ -278,46 +255,59 @@ def _update_clone(request: AddRequest, listener: AddListener) -> Base:
     return base
 
 
-def find_proposed(request: AddRequest, base: Base, head: Checkout) -> AddResult | None:
-    """Return the result of an earlier run whose pull request is not merged yet, unless the options differ.
+def find_proposed(
+    request: AddRequest, base: Base, head: Checkout, listener: AddListener, module_changes: _ModuleChanges
+) -> AddResult | None:
+    """Return the result of an earlier run whose pull request is not merged yet.
 
-    Raises CommandError if other options need the operator's files, which that run moved to its branch.
+    Raises CommandError if the options would change that pull request.
     """
-    name, proposals = request.name, _proposals(request, base, head)
-    recorded = {branch: proposed_options(request.folder, branch) for branch in proposals}
-    for branch, change in proposals.items():
-        if request.options_digest in ("", recorded[branch].digest) and (node := added_node(change, name)):
-            proposal = ensure_pull_request(request.folder, branch, f"Add {name}@{node}")
-            resolution, refused = change.after.resolve()
-            wired = [] if refused else list(connections(resolution, f"{name}@{node}"))
-            return replace(_pull_request_result(base, name, node, proposal), connections=wired)
-    for branch, options in recorded.items():
-        if options.drafts and base.clone.uncommitted().isdisjoint(options.drafts):
-            raise CommandError(
-                f"the branch {branch} proposes {name} with other options, and has the files that you wrote\n"
-                "restore those files, then repeat this command:",
-                shlex.join(("git", "restore", f"--source=origin/{branch}", "--", *sorted(options.drafts))),
-            )
-    return None
-
-
-def _proposals(request: AddRequest, base: Base, head: Checkout) -> dict[str, CommittedChange]:
-    """Return the unmerged additions of the requested service by branch, newest first."""
     if base.branch != "main" or is_dry_run():  # resuming a proposal may open its pull request
-        return {}
-    name, found = request.name, {}
+        return None
+    name = request.name
     for branch, change in proposed_changes(base.clone).items():
         node = added_node(change, name)
         is_requested = node == request.node or not (request.node or head.assignments_of(name))
         is_missing = f"{name}@{node}" not in head.mesh.assignments
-        if node and is_requested and is_missing and adds_only(change, name):
-            found[branch] = change
-    return found
+        if not (node and is_requested and is_missing and adds_only(change, name)):
+            continue
+        proposed = head.with_files({path: change.after.files.get(path) for path in change.paths})
+        resolution, refused = proposed.resolve()
+        switch = shlex.join(("git", "-C", str(request.folder), "switch", branch))
+        if not refused and _has_other_options(request, proposed, node, listener, module_changes):
+            raise CommandError(
+                f"a pull request already proposes {name}@{node} with other options; nothing was changed\n"
+                "to correct it, switch to its branch, and repeat this command there with --pr:",
+                switch,
+            )
+        if refused or request.secrets or request.variable_file:
+            kept = "options" if refused else "secrets"
+            warning = f"warning: the pull request keeps the {kept} that it was opened with"
+            warn(safe(f"{warning}; to replace them, run `{switch}`, and repeat this command with --pr"))
+        proposal = ensure_pull_request(request.folder, branch, f"Add {name}@{node}")
+        wired = [] if refused else list(connections(resolution, f"{name}@{node}"))
+        return replace(_pull_request_result(base, name, node, proposal), connections=wired)
+    return None
 
 
-def _replaced_note(branch: str) -> str:
-    delete = f"git push origin --delete {shlex.quote(branch)}"
-    return f"warning: this replaces an earlier pull request, which has other options; to close that: {delete}"
+def _has_other_options(
+    request: AddRequest, proposed: Checkout, node: str, listener: AddListener, module_changes: _ModuleChanges
+) -> bool:
+    """Return whether the options change the proposed service. Encrypted values cannot be compared."""
+    try:
+        if module_changes(proposed):
+            return True
+    except UsageError:  # the module has another tag, or was edited
+        return True
+    drafted = rehearse(addition_of(request, proposed, proposed, listener, None), node) or proposed
+    return assignment_path(f"{request.name}@{node}") in changed_paths(proposed, drafted)
+
+
+def _image_changes(request: AddRequest, listener: AddListener, proposed: Checkout) -> Changes:
+    if request.image is None:
+        return {}
+    addition = addition_of(request, proposed, proposed, listener, None)
+    return _image_addition(request.image, addition, request.node).draft(None).files.changes
 
 
 def _confirm_change(

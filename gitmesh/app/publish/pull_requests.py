@@ -124,12 +124,7 @@ def find_proposal(clone: OperatorClone, is_own: Recogniser) -> PushedBranch | No
 
 
 def _unmerged_branches(clone: OperatorClone, digest: str) -> list[str]:
-    listing = (
-        "for-each-ref",
-        "--no-merged=origin/main",
-        "--sort=-committerdate",
-        "--format=%(refname:lstrip=3)",
-    )
+    listing = ("for-each-ref", "--no-merged=origin/main", "--format=%(refname:lstrip=3)")
     return clone.git(*listing, f"refs/remotes/origin/*-{digest}").splitlines()
 
 

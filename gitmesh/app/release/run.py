@@ -11,7 +11,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.app.add.draft import changed_paths
-from gitmesh.app.add.image_request import NONE, ImageOptions, ImageRequest
+from gitmesh.app.add.image_request import NONE, ImageRequest
 from gitmesh.app.add.image_settings import check_options, decide_settings
 from gitmesh.app.add.run import (
     AddListener,
@@ -22,7 +22,7 @@ from gitmesh.app.add.run import (
     stop_before_build,
 )
 from gitmesh.app.edits.assign import AssignOptions
-from gitmesh.app.edits.save_edits import is_dry_run, write_changes
+from gitmesh.app.edits.save_edits import Changes, is_dry_run, write_changes
 from gitmesh.app.errors import CommandError, UsageError, install_command
 from gitmesh.app.images.bundled import update_notes
 from gitmesh.app.images.registry_logins import with_logins
@@ -81,7 +81,7 @@ def release_source(request: ReleaseRequest, listener: AddListener) -> ReleaseRes
     if not is_dry_run():
         remember_mesh(request.source, service.name, service.folder)
     intent = decide_update(request, head) or decide_first_release(
-        _with_options_digest(request), head, open_for_images(clone.folder)
+        request, head, open_for_images(clone.folder)
     )
     listener.show_notes(intent.notes)
     release = _Release(intent.request, intent.action, listener, engine, clone)
@@ -90,12 +90,6 @@ def release_source(request: ReleaseRequest, listener: AddListener) -> ReleaseRes
     else:
         result = release.create_service(base, head)
     return replace(result, warnings=release.warnings)
-
-
-def _with_options_digest(request: ReleaseRequest) -> ReleaseRequest:
-    source, image = request.source, request.image_options
-    others = (image != ImageOptions() and image, request.repository, source.stage, source.arguments)
-    return replace(request, service=request.service.with_digest(*others))
 
 
 def _update_clone(clone: OperatorClone, request: ReleaseRequest) -> tuple[Base, Checkout]:
@@ -185,7 +179,11 @@ class _Release(Struct, frozen=True):
         title = f"Release {request.service.name} {tag}"
         label = ReleaseLabel.of(ids, lines, request.source, has_options=bool(changed_paths(head, after)))
         change = MeshChange(title, changes, pull_request=request.service.pull_request, label=str(label))
-        change = review_change(base, change)
+        try:  # the plan needs the digest, which only the push reveals
+            change = review_change(base, change)
+        except CommandError as error:
+            error.message += f"\nthe image stays in its registry as {upload.repository}:{image.tag}"
+            raise
         with nullcontext() if change.pull_request else preparing_git_host(self.clone.folder):
             proposal = publish(base, change)
         if changes and not proposal:
@@ -205,7 +203,7 @@ class _Release(Struct, frozen=True):
     def create_service(self, base: Base, head: Checkout) -> ReleaseResult:
         """Add the service, with a module that the operator wrote or one that follows from the image."""
         request, tree = self.request, open_for_images(self.clone.folder)
-        if proposed := find_proposed(request.service, base, head):
+        if proposed := find_proposed(request.service, base, head, self.listener, self._module_changes):
             self._warn("nothing was built, because the service is already proposed; release after the merge")
             return ReleaseResult(added=proposed, pull_request=proposed.pull_request)
         repository = self._first_repository(tree)
@@ -242,6 +240,9 @@ class _Release(Struct, frozen=True):
             pull_request=added.pull_request,
             added=added,
         )
+
+    def _module_changes(self, checkout: Checkout) -> Changes:
+        return self._options.module_files(checkout, self._lines(checkout, [self.request.module]), None)
 
     def _first_repository(self, tree: Checkout) -> str | None:
         """Return a new service's repository, or None if it belongs in a registry that is not added yet."""
@@ -319,7 +320,6 @@ class _Release(Struct, frozen=True):
             wishes=AssignOptions(),
             secrets={},
             variable_file=None,
-            options_digest="",
         )
         added = add_service(request, self.listener, self.request.prompter)
         if added.result == "running":

@@ -101,7 +101,7 @@ def _ask(planned: ChangePlan, *, is_on_main: bool) -> None:
         question = f"Deploy {subject}? [y]es, [p]ull request, [N]o"
         answer = click.prompt(question, default="n", show_default=False, value_proc=_parse_answer)
     if answer == "neither":
-        raise DeclinedError("nothing was pushed or deployed")
+        raise DeclinedError("the change was not published or deployed")
     options.pr = answer == "propose"
 
 

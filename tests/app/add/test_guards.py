@@ -71,26 +71,24 @@ def propose(world, *words):
     return add(world, "notes@athens", *words)["pull_request"]["branch"]
 
 
-def test_a_repetition_keeps_its_pull_request_and_a_correction_gets_a_new_one(world, nodes, tmp_path):
-    def options(colour, password):
-        (file := tmp_path / "key").write_text(password)
-        return f"--set=env.COLOUR={colour}", f"--secret=env.KEY={file}"
-
-    first = propose(world, "--pr", *options("one", "Tulip-0123-1"))
-    assert propose(world, "--pr", *options("one", "Tulip-0123-1")) == first == propose(world)
-    corrected = add(world, "notes@athens", *options("two", "Tulip-0123-1"))
-    branch = corrected["pull_request"]["branch"]
-    assert open_mesh(world.bare, branch).mesh.assignments["notes@athens"].values["env.COLOUR"] == "two"
-    assert any(first in each for each in corrected["notes"])
-    assert propose(world, "--pr", *options("two", "Tulip-0123-2")) not in (first, branch)
-
-
-def test_a_correction_needs_the_files_that_moved_to_the_pull_request(world, nodes):
+def test_a_repetition_keeps_its_pull_request_and_a_correction_goes_to_its_branch(world, nodes, tmp_path):
+    (key := tmp_path / "key").write_text("Tulip-0123-1")
+    (variables := tmp_path / "env").write_text("MODE=fast\nAPI_TOKEN=Tulip-0123-2\n")
+    secrets = f"--secret=env.KEY={key}", f"--from-file={variables}"
     world.write("modules/notes/module.yaml", f"{MODULE}    env: {{MINE: x}}\n")
-    propose(world, "--pr", "--set=env.COLOUR=one")
-    restore = add(world, "notes@athens", "--pr", "--set=env.COLOUR=two", code=1)["error"]["command"]
-    git(world.mesh, *restore.split()[1:])
-    corrected = open_mesh(world.bare, propose(world, "--pr", "--set=env.COLOUR=two"))
+    first = propose(world, "--pr", "--set=env.COLOUR=one", *secrets)
+    git(world.mesh, "branch", "-qD", first)  # as in a fresh clone
+    git(world.mesh, "commit", "-q", "--allow-empty", "-m", "Move main on")
+    git(world.mesh, "push", "-q", "origin", "main")
+    before = pushed_branches(world)
+
+    assert propose(world, "--pr", "--set=env.COLOUR=one", *secrets) == first == propose(world)
+    switch = add(world, "notes@athens", "--set=env.COLOUR=two", code=1)["error"]["command"]
+    assert pushed_branches(world) == before
+    git(world.mesh, *switch.split()[1:])
+    assert propose(world, "--pr", "--set=env.COLOUR=two") == first
+    corrected = open_mesh(world.bare, first)
+    assert corrected.mesh.assignments["notes@athens"].values["env.COLOUR"] == "two"
     assert b"MINE" in corrected.files["modules/notes/module.yaml"]
 
 

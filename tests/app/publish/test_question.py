@@ -105,6 +105,7 @@ def test_an_operation_asks_once(asked, name):
     asked.is_confirmed, asked.typed = False, "n\n"
     assert getattr(asked, name)() == 1 and asked.output.count("? [") == 1, asked.output
     assert (pushed(asked), uncommitted(asked)) == ([], [])
+    assert name != "release" or "ghcr.io/example/shop:" in asked.output.rpartition("? [")[2]
     asked.typed = "p\n"
     # Without a forge, `release` reports that no pull request was opened.
     assert getattr(asked, name)() == 75 * (name == "release") and not pushed(asked), asked.output

@@ -101,10 +101,25 @@ def test_a_proposed_first_release_takes_corrected_options(shop):
     def propose(*words):
         return shop.release("shop", "--yes", "--pr", *words, code=75)["pull_request"]["branch"]
 
-    first = propose("--set=env.COLOUR=one")
-    assert propose("--set=env.COLOUR=one") == first and not shop.steps
-    corrected = open_mesh(shop.world.bare, propose("--set=env.COLOUR=two")).mesh
+    first = propose("--set=env.COLOUR=one", "--health=/up")
+    assert propose("--set=env.COLOUR=one", "--health=/up") == first and not shop.steps
+    for correction in ("--set=env.COLOUR=two", "--health=/ready"):
+        switch = shop.refuse("shop", "--yes", "--pr", correction, code=1)["command"]
+    git(shop.world.mesh, *switch.split()[1:])
+    assert propose("--set=env.COLOUR=two") == first
+    corrected = open_mesh(shop.world.bare, first).mesh
     assert corrected.assignments["shop@athens"].values["env.COLOUR"] == "two"
+
+
+def test_a_proposed_image_is_compared_with_its_tag_and_options(shop):
+    def add(tag, *words):
+        image = f"{shop.images.address}/shop:{tag}"
+        return gitmesh("add", image, "--node=athens", "--yes", "--pr", *words, f"--repo={shop.world.mesh}")
+
+    shop.push(None, f"{shop.images.address}/shop:1", None)
+    done = [add(1, "--health=/up"), add(1, "--health=/up"), add(1, "--health=/ready"), add(2)]
+    assert [each.exit_code for each in done] == [0, 0, 1, 1], [each.output for each in done]
+    assert len(git(shop.world.bare, "branch", "--list", "add-*").split()) == 1
 
 
 def test_a_service_that_is_added_during_the_build_is_not_replaced(shop, monkeypatch):
