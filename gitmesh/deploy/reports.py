@@ -21,8 +21,6 @@ from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.verify import MAX_MAILBOX_DOCUMENT, Head, open_slice_among, open_slices, verify_report
 
 _REPORTS = "refs/gitmesh/report/*"
-_MAX_KEPT_OUTCOMES = 4000
-"""The limit for one node, whose report may come from an attacker."""
 REPORT_TIMEOUT = 86400
 """Seconds without a report after which a node is no longer awaited. Healthy nodes report hourly."""
 
@@ -92,20 +90,21 @@ def departing_outcomes(origin: Origin, remote_state: RemoteState, files: Mapping
         return []
     revoked = {name for name, node in mesh.nodes.items() if not node.is_member}
     revoked = {name for name in revoked if old.get(path := f"nodes/{name}/slice.json") != new.get(path)}
-    lines = []
+    lines: list[str] = []
     with suppress(RepoError, VerificationError):
         deployed = remote_state.record.assignments.items()
-        leaving = {id_ for id_, each in deployed if id_ not in mesh.assignments and not each.disposable}
-        nodes = {*revoked, *map(node_of, leaving)}
+        staying = {id_ for id_ in mesh.assignments if node_of(id_) not in revoked}
+        leaving = {id_ for id_, each in deployed if id_ not in staying and not each.disposable}
+        nodes = set(map(node_of, leaving))
         for report in fetch_verified_reports(origin, remote_state, head, nodes) if nodes else ():
-            own = [
+            # Only names from the record reach the commit, because a stolen node can report any text.
+            lines += (
                 outcome_line(id_, replace(each, last=min(each.last, head.approval.seq)))
                 for id_, outcomes in sorted((report.outcomes or {}).items())
-                if node_of(id_) == report.node and (id_ in leaving or report.node in revoked)
+                if id_ in leaving and node_of(id_) == report.node
                 for each in outcomes[-MAX_OUTCOMES:]
                 if each.result is not ConfigResult.UNKNOWN and each.first <= head.approval.seq
-            ]
-            lines += own[:_MAX_KEPT_OUTCOMES]
+            )
     return lines
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from gitmesh.app.status.mesh_status import collect_status
@@ -90,6 +92,18 @@ def test_neither_an_outage_nor_a_stop_changes_an_outcome(world, monkeypatch):
     release(world, "changed-while-stopped")
     assert results(world) == [HEALTHY, FAILED, ConfigResult.UNKNOWN]
     assert roll_back(world, "web")["rollback"]["to"] == good
+
+
+def test_the_list_of_release_0_5_is_continued(world):
+    release(world, "good")
+    file = world.root("athens") / "var/lib/gitmesh/outcomes.json"
+    log = json.loads(file.read_text())
+    for entries in log["services"].values():
+        for each in entries:
+            each.pop("secrets", None)
+    file.write_text(json.dumps(log))
+    release(world, "bad")
+    assert results(world) == [HEALTHY, FAILED]
 
 
 def test_the_list_is_bounded_and_survives_damage(world, monkeypatch):
