@@ -1,4 +1,4 @@
-"""Deliver incidental warnings to the CLI, or to the `gitmesh` logger if no command is running."""
+"""Deliver warnings and signs of life to the CLI. Without a command, warnings go to the `gitmesh` logger."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from contextlib import contextmanager
 
 WarningHandler = Callable[[str, Callable[[bool], str] | None], None]
 _handlers: list[WarningHandler] = []
+_tick_handlers: list[Callable[[], None]] = []
+_TICK_SECONDS = 1.0
 
 
 def warn(message: str, details: Callable[[bool], str] | None = None) -> None:
@@ -33,3 +35,31 @@ def handling_warnings(handler: WarningHandler) -> Iterator[None]:
 
 def announce_lock_wait(holder: str) -> None:
     warn(f"waiting for {holder}, which holds the lock")
+
+
+@contextmanager
+def handling_ticks(handler: Callable[[], None]) -> Iterator[None]:
+    """Call `handler` every second, from another thread, whenever the block is `ticking`."""
+    _tick_handlers.append(handler)
+    try:
+        yield
+    finally:
+        _tick_handlers.remove(handler)
+
+
+@contextmanager
+def ticking() -> Iterator[None]:
+    """Let the CLI show signs of life during a blocking call that prints and asks nothing."""
+    from threading import Event, Thread
+
+    def tick() -> None:
+        while not ended.wait(_TICK_SECONDS):
+            for handler in _tick_handlers[-1:]:
+                handler()
+
+    ended = Event()
+    Thread(target=tick, daemon=True).start()
+    try:
+        yield
+    finally:
+        ended.set()

@@ -80,6 +80,22 @@ def test_commands_appear_only_on_request(clock, options):
     assert ("root@athens# apt-get update\n" in done.stderr) == bool(options)
 
 
+def test_a_long_step_prints_signs_of_life(clock, monkeypatch, tmp_path):
+    def print_line(_, text, __):
+        if text == "still waiting":
+            (tmp_path / "seen").touch()
+        clock.return_value += 60
+
+    @click.command()
+    def install():
+        script = "timeout 20 sh -c 'until [ -e seen ]; do sleep 0.01; done'"
+        run_steps([ShellStep(tmp_path, script, purpose="Install.")], print_step)
+
+    monkeypatch.setattr("gitmesh.app.log._TICK_SECONDS", 0.01)
+    monkeypatch.setattr(progress.Progress, "_print", print_line)
+    assert CliRunner().invoke(install, catch_exceptions=False).exit_code == 0
+
+
 def test_only_the_failed_step_shows_its_commands(tmp_path: Path):
     steps = [ShellStep(tmp_path, "true first"), ShellStep(tmp_path, "expr 40 + 2\nfalse second")]
     with pytest.raises(CommandError) as raised:

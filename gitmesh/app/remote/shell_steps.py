@@ -11,6 +11,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
+from gitmesh.app.log import ticking
 from gitmesh.app.remote.access import HERE, Route
 from gitmesh.app.remote.ssh import SshError, run_as_root
 
@@ -74,7 +75,8 @@ def run_step(step: ShellStep, on_step: StepCallback) -> str:
     """Announce the step, run it and return its output. If its script fails, the error includes the script."""
     on_step(step)
     try:
-        return step.run()
+        with ticking():
+            return step.run()
     except CommandError as error:
         if isinstance(error, SshError) or not step.script:
             raise

@@ -15,7 +15,7 @@ from gitmesh.app.nodes.install import PROGRAM, Obstacle, Survey, installation_st
 from gitmesh.app.nodes.preflight import bare_repo
 from gitmesh.app.nodes.ufw import UFW_LACKS_IPV6_RULE, ufw_ipv6_step
 from gitmesh.app.remote.access import route_in
-from gitmesh.app.remote.shell_steps import ShellStep, run_steps
+from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.remote.ssh import LoginRejectedError
 from gitmesh.app.remote.waker import START_NEW_PULL
 from gitmesh.app.roles.start_steps import SSH_CONFIG, hook_steps
@@ -127,13 +127,14 @@ def _find_obstacles(checkout: Checkout, name: str, survey: Survey, health: NodeH
 
 
 def install_and_verify(
-    checkout: Checkout, name: str, survey: Survey, on_progress: Callable[[str], None]
+    checkout: Checkout, name: str, survey: Survey, on_progress: Callable[[str], None], on_step: StepCallback
 ) -> None:
     """Upgrade the node. Raise `CommandError` unless it then reports this version and no new problem."""
 
     def announce(step: ShellStep) -> None:
         if step.purpose:
             on_progress(f"{name}: {step.purpose}")
+        on_step(step)
 
     before = fetch_health(checkout).get(name)
     run_steps(_upgrade_steps(checkout, survey), announce)

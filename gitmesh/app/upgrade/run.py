@@ -12,7 +12,7 @@ from gitmesh import __version__
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.publish.publisher import MeshChange, publish
 from gitmesh.app.publish.pull_requests import PushedBranch
-from gitmesh.app.remote.shell_steps import ShellStep
+from gitmesh.app.remote.shell_steps import ShellStep, StepCallback
 from gitmesh.app.remote.waker import START_DEPLOY
 from gitmesh.app.status.query import status_errors
 from gitmesh.app.upgrade.nodes import InspectedNode, Readiness, fetch_health, install_and_verify
@@ -56,11 +56,13 @@ _AFTER_SYNC = {
 }
 
 
-def run_upgrade(plan: UpgradePlan, minutes: int, on_progress: Callable[[str], None]) -> UpgradeResult:
+def run_upgrade(
+    plan: UpgradePlan, minutes: int, on_progress: Callable[[str], None], on_step: StepCallback
+) -> UpgradeResult:
     """Upgrade what can be upgraded, waiting up to `minutes` for each deployment. Raises `CommandError`."""
     checkout, formats = plan.checkout, plan.checkout.record.formats
     with status_errors(checkout.folder):
-        nodes = [_upgrade_if_possible(plan, node, on_progress) for node in plan.nodes]
+        nodes = [_upgrade_if_possible(plan, node, on_progress, on_step) for node in plan.nodes]
         if plan.left_behind or plan.refusals:
             return UpgradeResult(UpgradeOutcome.INCOMPLETE, nodes, formats)
         if not plan.is_whole_mesh:
@@ -75,11 +77,11 @@ def run_upgrade(plan: UpgradePlan, minutes: int, on_progress: Callable[[str], No
 
 
 def _upgrade_if_possible(
-    plan: UpgradePlan, node: InspectedNode, on_progress: Callable[[str], None]
+    plan: UpgradePlan, node: InspectedNode, on_progress: Callable[[str], None], on_step: StepCallback
 ) -> InspectedNode:
     if node.survey is None or plan.is_postponed(node.name):
         return node
-    install_and_verify(plan.checkout, node.name, node.survey, on_progress)
+    install_and_verify(plan.checkout, node.name, node.survey, on_progress, on_step)
     on_progress(f"{node.name} runs gitmesh {__version__}")
     return replace(node, state=Readiness.CURRENT, version=__version__)
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.cli import completers
 from gitmesh.cli.change_options import operation_options
-from gitmesh.cli.options import repo_option
+from gitmesh.cli.options import repo_option, shell_commands_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.prompts import confirm, is_interactive
@@ -30,6 +30,7 @@ _EXIT_CODES = {"incomplete": 1, "unhealthy": 1, "awaits-merge": 75, "awaits-appr
     helps={"dry_run": "Only inspect the nodes and print the plan."},
     is_staged=True,
 )
+@shell_commands_option
 @repo_option
 def upgrade(names: Sequence[str], dry_run: bool, yes: bool, wait: int, repo: Path | None, form: str) -> None:
     """Upgrade the mesh to this version of gitmesh.
@@ -47,6 +48,7 @@ def upgrade(names: Sequence[str], dry_run: bool, yes: bool, wait: int, repo: Pat
     """
     from gitmesh.app.upgrade.plan import plan_upgrade
     from gitmesh.app.upgrade.run import UpgradeOutcome, UpgradeResult, run_upgrade
+    from gitmesh.cli.output.node_setup import print_commands
     from gitmesh.cli.output.upgrade import as_json, describe_plan, describe_result
 
     on_progress = command_progress().update
@@ -60,7 +62,7 @@ def upgrade(names: Sequence[str], dry_run: bool, yes: bool, wait: int, repo: Pat
                 question = "Also let the vault's node check the registries for newer images every week?"
                 plan = replace(plan, enables_image_check=click.confirm(question, err=True))
             try:
-                result = run_upgrade(plan, wait, on_progress)
+                result = run_upgrade(plan, wait, on_progress, print_commands)
             except (CommandError, KeyboardInterrupt):
                 click.echo("\nthe upgrade is not finished; run the same command again to continue", err=True)
                 raise

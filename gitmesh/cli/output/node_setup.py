@@ -21,6 +21,10 @@ def print_step(step: ShellStep) -> None:
     """Report a step that is about to run as a stage. With --verbose, also print its commands."""
     if step.purpose:
         command_progress().stage(step.purpose)
+    print_commands(step)
+
+
+def print_commands(step: ShellStep) -> None:
     if click.get_current_context().meta.get(SHOWS_COMMANDS):
         for line in step.transcript():
             click.echo(safe(line), err=True)

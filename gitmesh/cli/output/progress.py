@@ -9,6 +9,7 @@ from contextlib import contextmanager, suppress
 
 import click
 
+from gitmesh.app.log import handling_ticks
 from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.text.safe import safe
 
@@ -33,10 +34,13 @@ class Progress:
     def update(self, text: str) -> None:
         """Print `text` once per stage. A repeat after a silence prints a sign of life."""
         if text in self._shown:
-            self.sample("still waiting")
+            self.tick()
         else:
             self._shown.add(text)
             self._print(text, self._indent)
+
+    def tick(self) -> None:
+        self.sample("still waiting")
 
     def sample(self, text: str) -> None:
         """Print `text`, such as a counter, only after a silence. Silences grow as the command goes on."""
@@ -58,7 +62,12 @@ class Progress:
 def command_progress() -> Progress:
     """Return the running command's `Progress`, so that all of its stages share one clock."""
     context = click.get_current_context(silent=True)
-    progress: Progress = context.meta.setdefault(_PROGRESS, Progress()) if context else Progress()
+    if context is None:
+        return Progress()
+    progress: Progress | None = context.meta.get(_PROGRESS)
+    if progress is None:
+        progress = context.meta[_PROGRESS] = Progress()
+        context.with_resource(handling_ticks(progress.tick))
     return progress
 
 
