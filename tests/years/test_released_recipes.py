@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 import pytest
 
+from tests.cli.context import context_of
 from tests.real import PROJECT
 from tests.years.record_recipes import find_breaks, needing_servers, read_recording, recipes_of
 from tests.years.released_programs import PREVIOUS
@@ -57,7 +58,7 @@ def test_commands_that_need_a_server_keep_their_options():
     for each in skipped:
         command, arguments = find_command(each["arguments"])
         assert not isinstance(command, click.Group), each
-        _, unexpected, _ = command.make_parser(command.context_class(command)).parse_args(list(arguments))
+        _, unexpected, _ = command.make_parser(context_of(command)).parse_args(list(arguments))
         assert not unexpected, each
 
 

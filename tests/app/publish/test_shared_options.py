@@ -11,11 +11,13 @@ from click.testing import CliRunner
 
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
+from gitmesh.core.model.mesh import Keys
 from gitmesh.images.registry import RemoteImage
-from gitmesh.trust.keys import AgeKey, SigningKey
-from tests.app.publish.commands import Attempt
+from gitmesh.trust.keys import AgeKey, SealingKey, SigningKey
+from tests.app.publish.commands import SHOP, Attempt
 from tests.cli.mesh_setup import file_contents
-from tests.world import git
+from tests.cli.small_mesh import commit, write_mesh
+from tests.world import ASSIGNMENTS, git
 
 SHARED = {"--sync", "--no-sync", "--pr", "--dry-run", "--yes", "-y", "--wait", "--format"}
 CREATES_A_MESH = {"start", "init", "demo", "genesis", "enrol"}
@@ -60,21 +62,25 @@ PLANNED = {
     "unassign": "notes athens",
 }
 """The arguments with which each command has something to plan in the mesh of `commands.py`."""
-UNPLANNED = {
-    *("catalogue remove", "catalogue update", "catalogue vendor", "choose", "forge token", "node accept"),
-    *(
-        "node adopt",
-        "pin",
-        "purge",
-        "reveal",
-        "rollback",
-        "rotate",
-        "trust leave",
-        "trust sign",
-        "trust vault",
-    ),
+PLANNED_WITH_A_PAST = {
+    "catalogue remove": "extra",
+    "catalogue update": "extra",
+    "catalogue vendor": "more {folder}/extra",
+    "choose": "postgres-database postgres@sparta",
+    "forge token": "",
+    "node accept": "sparta --fingerprint same",
+    "node adopt": "sparta --from {folder}/running.json --match old=legacy",
+    "pin": "app db postgres@sparta",
+    "purge": "o1",
+    "reveal": f"app.key --to {RECIPIENT}",
+    "rollback": "notes",
+    "rotate": "app.key",
+    "trust leave": "carol --key {key}",
+    "trust sign": "--key {key}",
+    "trust vault": "--node delphi --public {folder}/vault.json --key {key}",
 }
-"""The commands that this mesh has no work for. Their first effect is `write_changes`, as for `set`."""
+"""The same for the commands that need the mesh of `add_a_past`."""
+APP = "requires:\n  db: {module: postgres-database}\n  key: {module: secret}\ncontainers:"
 OWN_DRY_RUN = {"forge setup", "import compose", "node remove", "upgrade", "recover"}
 
 
@@ -93,7 +99,7 @@ def test_every_command_has_the_options_or_is_known_not_to_change_the_mesh():
         assert {flag for each in command.params for flag in (*each.opts, *each.secondary_opts)} >= SHARED, (
             name
         )
-    assert changing.keys() == PLANNED.keys() | UNPLANNED | OWN_DRY_RUN
+    assert changing.keys() == PLANNED.keys() | PLANNED_WITH_A_PAST.keys() | OWN_DRY_RUN
 
 
 def state_of(world):
@@ -114,17 +120,69 @@ def test_a_dry_run_shows_a_plan_and_changes_nothing(attempt: Attempt):
     attempt.patch("gitmesh.app.release.run.find_engine", lambda _: None)
     attempt.patch("gitmesh.app.backup.enable.check_storage", None)
     attempt.patch("gitmesh.cli.commands.node.enrol_on", None)
-    attempt.patch("gitmesh.images.registry.SKOPEO", "true")
-    attempt.patch(
-        "gitmesh.images.registry.inspect", lambda *_, **__: RemoteImage(digest=f"sha256:{'b' * 64}")
-    )
-    attempt.patch("gitmesh.images.registry.tags", lambda *_, **__: ["1", "2"])
     attempt.saves_a_point()
-    before, key = state_of(world), world.root("delphi") / "etc/gitmesh/root.key"
+    check_dry_runs(attempt, PLANNED)
+
+
+def add_a_past(attempt):
+    """Add a database, an earlier release, an orphan, a catalogue, an operator and a pending trust root."""
+    world, extra = attempt.world, attempt.world.folder / "extra"
+
+    def run(*lines):
+        for line in lines:
+            assert attempt.gitmesh(line) == 0, attempt.output
+        world.commit_push()
+        assert not world.deploy().refusals
+        git(world.mesh, "fetch", "-q")
+
+    git(world.folder, "init", "-q", "-b", "main", extra.name)
+    commit(write_mesh(extra, {"contracts/ticket.yaml": "contract: ticket\nfields: {}\n"}))
+    world.write("modules/app/module.yaml", SHOP.replace("shop", "app").replace("containers:", APP))
+    world.write("assignments/sparta/postgres.yaml", ASSIGNMENTS["sparta/postgres"])
+    world.write("assignments/athens/app.yaml", "")
+    run("assign wiki athens", f"catalogue vendor extra {extra} --yes")
+    run("remove wiki --yes", "set notes env.A=b", f"trust join carol {RECIPIENT} --key {root_key(world)}")
+    commit(write_mesh(extra, {"contracts/pass.yaml": "contract: pass\nfields: {}\n"}))
+    assert attempt.gitmesh("trust renew") == 0
+
+
+@pytest.mark.integration
+def test_a_dry_run_changes_nothing_in_a_mesh_with_a_past(attempt: Attempt):
+    add_a_past(attempt)
+    folder = attempt.world.folder
+    running = {"Id": "1", "Name": "/old", "State": {"Running": True}, "Config": {"Image": "a.example/old:1"}}
+    (folder / "running.json").write_text(json.dumps([running]))
+    keys = Keys(KEY, SealingKey.generate().public_text, 2)
+    (folder / "vault.json").write_text(
+        json.dumps({"sign": KEY, "seal": keys.seal, "age": AgeKey.generate().public_text})
+    )
+    location = Mock(kind="github", url="https://forge.invalid/acme/mesh")
+    attempt.patch("gitmesh.app.workspace.mesh_forge.reviewed_forge", lambda _: location)
+    attempt.patch("gitmesh.app.ci.status_token.ApiClient.request", request := Mock())
+    attempt.patch("gitmesh.cli.commands.node.verify_enrolment", lambda *_: keys)
+    attempt.patch("gitmesh.cli.commands.node.fingerprint_of", lambda *_: "same")
+    attempt.patch("gitmesh.cli.commands.node.update_node_keys", None)
+    check_dry_runs(attempt, PLANNED_WITH_A_PAST)
+    assert [each.args[0] for each in request.call_args_list] == ["GET"]
+
+
+def root_key(world):
+    return world.root("delphi") / "etc/gitmesh/root.key"
+
+
+def check_dry_runs(attempt, commands):
+    attempt.patch("gitmesh.images.registry.SKOPEO", "true")
+    for module in ("gitmesh.app.adopt.draft", "gitmesh.images.registry"):
+        attempt.patch(f"{module}.inspect", lambda *_, **__: RemoteImage(digest=f"sha256:{'b' * 64}"))
+    attempt.patch("gitmesh.images.registry.tags", lambda *_, **__: ["1", "2"])
+    world = attempt.world
+    before, folder, key = state_of(world), world.folder, root_key(world)
     schema = json.loads((asset("schemas") / "edited.json").read_text())
-    for name, arguments in PLANNED.items():
+    for name, arguments in commands.items():
         line = f"{name} {arguments.format(folder=folder, key=key)} --dry-run --sync --format=json"
-        done = CliRunner().invoke(cli, [*shlex.split(line), f"--repo={world.mesh}"], catch_exceptions=False)
+        done = CliRunner().invoke(
+            cli, [*shlex.split(line), f"--repo={world.mesh}"], "Tulip7x", catch_exceptions=False
+        )
         result = json.loads(done.stdout)
         jsonschema.validate(result, schema)
         assert result.get("dry_run"), (name, done.output)

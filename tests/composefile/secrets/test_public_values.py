@@ -1,11 +1,16 @@
 """Values that look random but are public, and the cost of searching long values."""
 
+import ast
 import time
+from pathlib import Path
 
 import pytest
 
+from gitmesh.composefile.common.value import ComposeLine, ComposeValue
+from gitmesh.composefile.secrets.collect import Secrets
+from gitmesh.core.model.reference import references
 from gitmesh.credentials.embedded import holds_password
-from tests.composefile.drafts import draft_compose, run_import
+from tests.composefile.drafts import draft_compose, run_import, without_markers
 
 COMMIT = "9fceb02d0ae598e95dc970b74767f19372d61af8"
 KEY = "pk-Zx81Qw7Lm3Vb9Tr5Ky2N"
@@ -78,3 +83,16 @@ def test_search_cost_grows_linearly(unit):
 @pytest.mark.parametrize("offset", [0, 4085, 20_000])
 def test_password_is_found_anywhere_in_a_long_value(offset):
     assert holds_password(f"{'a' * offset} redis://app:tulip@db {'a' * 5000}")
+
+
+def test_check_and_import_recognise_the_same_values():
+    """`holds_password` repeats the importer's conditions, so compare both on every text of these tests."""
+    trees = [ast.parse(each.read_text()) for each in Path(__file__).parent.glob("test_*.py")]
+    constants = (each.value for tree in trees for each in ast.walk(tree) if isinstance(each, ast.Constant))
+    texts = {without_markers(each) for each in constants if isinstance(each, str)}
+    texts |= {part for text in texts for part in (*text.splitlines(), text.partition("=")[2])}
+    values = (ComposeValue(each, ComposeLine("", 1)) for each in texts)
+    replaced = {
+        each.text for each in values if any(references(Secrets().replace_all(each, variable="value")))
+    }
+    assert len(replaced) > 50 and set(filter(holds_password, texts)) == replaced
