@@ -110,7 +110,7 @@ def state_of(world):
 
 @pytest.mark.integration
 def test_a_dry_run_shows_a_plan_and_changes_nothing(attempt: Attempt):
-    world, folder = attempt.world, attempt.world.folder
+    folder = attempt.world.folder
     (folder / "login").write_text("mesh:Tulip7x")
     (folder / "new.pub").write_text(KEY)
     (folder / "source").mkdir()
