@@ -75,7 +75,9 @@ class SiteAnswer(StrEnum):
     VERIFIED = "verified"
     """The mesh's edge answered without a server error."""
     ERROR = "error"
-    """The mesh's edge answered with a server error."""
+    """The mesh's edge answered with a gateway error, or with an error that no health check contradicts."""
+    UNAVAILABLE = "unavailable"
+    """The service itself answered with an error that may be intended, such as a maintenance page."""
     ANONYMOUS = "anonymous"
     """The answer is no error, but may come from an older edge, a CDN or another server."""
     UNFORWARDED = "unforwarded"
@@ -90,13 +92,14 @@ class SiteProbe(Struct, frozen=True):
     """The result of one request to a site. `detail` explains any `answer` but `VERIFIED`.
 
     `untrusted` means that the prober does not trust the certificate. `unresolved` means that the name is not
-    in DNS, so the edge's address was used.
+    in DNS, so the edge's address was used. `timed_out` means that nothing answered or refused the request.
     """
 
     answer: SiteAnswer = SiteAnswer.VERIFIED
     detail: str = ""
     untrusted: bool = False
     unresolved: bool = False
+    timed_out: bool = False
 
 
 class Evidence(Struct, frozen=True):

@@ -52,6 +52,7 @@ class Gap(Struct, frozen=True):
 
 
 _OF_MAIN = {Reason.MAIN_REFUSED: GapKind.REFUSED, Reason.AWAITS_APPROVAL: GapKind.UNAPPROVED}
+_NOT_SERVED = (SiteAnswer.UNREACHED, SiteAnswer.REJECTED, SiteAnswer.UNAVAILABLE)
 _OF_RESTORE = {
     TransferPhase.CANCELLED: GapKind.RESTORE_CANCELLED,
     TransferPhase.ABORTED: GapKind.RESTORE_ABORTED,
@@ -174,7 +175,7 @@ def site_gaps(expected: Expectation, evidence: Evidence) -> Iterator[Gap]:
             yield Gap(GapKind.SITE_UNPROBED, id_, site.url)
         elif probe.answer is SiteAnswer.ERROR:
             yield Gap(GapKind.SITE_ERROR, id_, probe.detail)
-        elif probe.answer in (SiteAnswer.UNREACHED, SiteAnswer.REJECTED) and expected.must_serve:
+        elif probe.answer in _NOT_SERVED and expected.must_serve:
             yield Gap(GapKind.SITE_UNREACHED, id_, probe.detail)
         if probe and site.edge in states and not _edge_serves(site.edge, probe.answer, expected, evidence):
             yield Gap(GapKind.EDGE_DOWN, site.edge, site.url)

@@ -82,7 +82,7 @@ class ChangeVerdict(Struct, frozen=True):
 
     @property
     def unverified(self) -> dict[str, str]:
-        """Return why the edge is not known to have answered, for each such site by assignment."""
+        """Return why a site is known neither to work nor to fail, for each such site by assignment."""
         known = (SiteAnswer.VERIFIED, SiteAnswer.ERROR)
         return {id_: each.detail for id_, each in self.evidence.probes.items() if each.answer not in known}
 

@@ -27,6 +27,7 @@ from gitmesh.core.model.hostname import LOCAL_SUFFIXES
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.replicas import assignment_nodes
 from gitmesh.core.resolve.data_copies import ADMIN
+from gitmesh.core.resolve.replica_routes import http_check
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.uniqueness import normalise_name
 from gitmesh.text.wording import join_with_and
@@ -36,6 +37,7 @@ _TIMEOUT_SECONDS = 10
 _RESPONSE_SECONDS = 70
 """The edge holds a request for a minute before it admits that the service is down."""
 _PARALLEL_REQUESTS = 32
+_GATEWAY_ERRORS = (HTTPStatus.BAD_GATEWAY, HTTPStatus.GATEWAY_TIMEOUT)
 
 
 class Site(Struct, frozen=True):
@@ -49,11 +51,13 @@ class Site(Struct, frozen=True):
     """The target for the operator's proxy, if the edge is behind one."""
     replicas: tuple[tuple[str, str], ...] = ()
     """The node and address of each of the edge's replicas."""
+    has_health_path: bool = False
 
     @classmethod
     def of(cls, resolution: Resolution, id_: str) -> Site | None:
         """Return the site of the assignment's `web` route or its first route, or None without routes."""
-        values = resolution.mesh.assignments[id_].values
+        assignment = resolution.mesh.assignments[id_]
+        values, containers = assignment.values, resolution.mesh.modules[assignment.module].containers
         routes = {
             name: each.by
             for (consumer, name), each in resolution.bindings.items()
@@ -71,6 +75,7 @@ class Site(Struct, frozen=True):
             str(values.get(f"{route}.path", "")),
             edge_url(resolution.mesh) if routes[route] == resolution.holders.get(EDGE_SEAT) else None,
             replicas=tuple(replicas),
+            has_health_path=any(http_check(each).get("path", "/") != "/" for each in containers.values()),
         )
 
     @property
@@ -109,7 +114,8 @@ class Site(Struct, frozen=True):
         except ssl.SSLError:
             return self._unreached(f"{self.url} has no certificate yet")
         except (OSError, http.client.HTTPException) as error:
-            return self._unreached(f"{self.url} is not responding: {error}{self._ipv6_hint()}")
+            unreached = self._unreached(f"{self.url} is not responding: {error}{self._ipv6_hint()}")
+            return replace(unreached, timed_out=isinstance(error, TimeoutError))
         return replace(self._interpret(response), untrusted=untrusted, unresolved=unresolved)
 
     def _interpret(self, response: http.client.HTTPResponse) -> SiteProbe:
@@ -118,13 +124,20 @@ class Site(Struct, frozen=True):
         is_error = code >= HTTPStatus.INTERNAL_SERVER_ERROR and code != HTTPStatus.NOT_IMPLEMENTED
         answered = f"{self.url} responds with HTTP {code}"
         if mark == PROBE_OK:
-            return SiteProbe(SiteAnswer.ERROR, answered) if is_error else SiteProbe()
+            answer = SiteAnswer.UNAVAILABLE if self._may_intend(response) else SiteAnswer.ERROR
+            return SiteProbe(answer, answered) if is_error else SiteProbe()
         if mark is not None:
             return SiteProbe(SiteAnswer.REJECTED, f"{self.url} reaches Caddy, which responds: {mark}")
         if self.edge_url:
             return self._unreached(f"{answered}, but not from the service")
         answer = SiteAnswer.UNREACHED if is_error else SiteAnswer.ANONYMOUS
         return SiteProbe(answer, f"{answered}, but nothing shows that {self.edge} sent it")
+
+    def _may_intend(self, response: http.client.HTTPResponse) -> bool:
+        """Return whether an error is the service's own, and is no proof that the service is broken."""
+        if response.status == HTTPStatus.SERVICE_UNAVAILABLE:
+            return "Content-Type" in response.headers  # Caddy's own, for "no copy is up", has no content
+        return self.has_health_path and response.status not in _GATEWAY_ERRORS
 
     def _ipv6_hint(self) -> str:
         """Return advice if the name has only an AAAA record, which a node or this computer may not use."""
@@ -147,7 +160,7 @@ def visit_sites(sites: Mapping[str, Site]) -> dict[str, SiteProbe]:
     """Request the sites in parallel. Those that take too long together count as unreached."""
     pending = iter(sites.items())
     probes = {
-        id_: SiteProbe(SiteAnswer.UNREACHED, f"{each.url} did not respond in time")
+        id_: SiteProbe(SiteAnswer.UNREACHED, f"{each.url} did not respond in time", timed_out=True)
         for id_, each in sites.items()
     }
 

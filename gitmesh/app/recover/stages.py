@@ -91,10 +91,11 @@ class MeshRecovery(Struct, frozen=True):
         if minutes != 0:
             self._announce("Wait until the services are running.")
             services = self.plan.services
-            ids = [each.target for each in services if not (each.missing or each.stranded or each.refused)]
+            down = {each.target for each in services if each.missing or each.stranded or each.refused}
             previews = {id_ for id_, each in self._open().mesh.assignments.items() if each.disposable}
-            ids = [id_ for id_ in ids if id_ not in previews]  # a pull request's image may never start
-            if not await_restore(self.folder, ids, minutes, on_waiting):
+            down |= previews  # a pull request's image may never start
+            ids = [each.target for each in services if each.target not in down]
+            if not await_restore(self.folder, ids, minutes, on_waiting, down):
                 raise CommandError(f"main needs approval\nin {self.folder}, run: gitmesh approve")
         for each in (JOURNAL, SAVED_BUNDLE):
             fsops.remove(self.folder / each)

@@ -111,7 +111,7 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
             heading = f"{self.old} is revoked, but these services need your attention:"
             raise CommandError("\n".join([heading, *lines]), "gitmesh status")
         self._announce("Wait for the secrets to rotate.")
-        self.notes += self.waits.settle()
+        self.notes += self.waits.settle(self.notes)
 
     def _plan(self, removal: Removal) -> LossPlan:
         return plan_loss(removal, lambda id_: self._point_of(removal.checkout, id_))

@@ -104,7 +104,7 @@ class NodeRemoval(RemovalRun, kw_only=True):
                 self.notes.append(f"if you have changed DNS records, point them to {self.old} again")
             self._publish(RemovalCommit.CANCELLATION, _write_returned_services)
         self.waits.running(self._read().copies)  # a lost successor never confirms the end of a transfer
-        self.notes += self.waits.settle()
+        self.notes += self.waits.settle(self.notes)
 
     def _check_start(self) -> None:
         removal = self._read()
@@ -231,7 +231,7 @@ class NodeRemoval(RemovalRun, kw_only=True):
                 OldMachine(removal).manual_uninstall,
             ) from None
         self._announce("Wait for the secrets to rotate.")
-        self.notes += self.waits.settle()
+        self.notes += self.waits.settle(self.notes)
 
     def _read(self) -> Removal:
         """Return the removal as origin's main has it. The working tree may have the operator's edits."""

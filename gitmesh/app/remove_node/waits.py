@@ -25,6 +25,7 @@ from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.expectation import Expectation
 from gitmesh.assess.gaps import GapKind
 from gitmesh.assess.overview import describe_cause
+from gitmesh.assess.serving import Serving, serving_versions
 from gitmesh.assess.status import MeshStatus
 from gitmesh.assess.verdict import ChangeVerdict, Outcome
 from gitmesh.core.data.confirmations import former_lead_facts
@@ -33,6 +34,7 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.replicas import copies
 from gitmesh.report.status.verdict import closing_lines
+from gitmesh.text.safe import safe
 from gitmesh.trust.documents import MOVED_REF
 
 _PATIENCE_SECONDS = 150
@@ -146,12 +148,15 @@ class RemovalWaits(Struct, frozen=True):
         )
         return {id_: causes.get(id_, f"{id_} is not running") for id_ in down}
 
-    def settle(self) -> list[str]:
-        """Wait as `gitmesh sync` does. Return notes instead of failing."""
+    def settle(self, notes: Collection[str] = ()) -> list[str]:
+        """Wait as `gitmesh sync` does, and return further notes. Only a broken site or edge is an error."""
         main = open_mesh(self.folder, "HEAD")
         sites = sites_of(main, ())
         expected = Expectation(healthy=True, sites=expect_sites(sites), awaits_timers=False)
         verdict = await_deployment(main, expected, self.minutes, self.on_waiting, Polling(sites=sites))
+        if verdict.outcome is Outcome.FAILED and _lacks_site(verdict):
+            lines = ["every step is done, but a site does not work\n", describe_wait(verdict, self.folder)]
+            raise CommandError("\n".join([*lines, *map(safe, notes)]), "gitmesh sync")
         return [
             *closing_lines(verdict),
             *["the mesh is not healthy yet: gitmesh status"] * (not verdict.is_done),
@@ -206,6 +211,14 @@ class RemovalWaits(Struct, frozen=True):
             advice = f"repeat the command to continue, or see {self.guide}"
             raise CommandError(f"the removal {state}\n\n{describe_wait(verdict, self.folder)}\n\n{advice}")
         return verdict
+
+
+def _lacks_site(verdict: ChangeVerdict) -> bool:
+    """Return whether a site fails, or an edge is down, so that no site was requested."""
+    versions = serving_versions(verdict.status)
+    edges = (verdict.status.copies_of(each.edge) for each in verdict.expected.sites.values())
+    is_down = any(all(versions.get(id_) is Serving.NONE for id_ in edge) for edge in edges)
+    return is_down or bool(verdict.gaps_of(GapKind.SITE_ERROR, GapKind.EDGE_DOWN))
 
 
 def abandon_commands(old: str, new: str) -> str:

@@ -22,6 +22,7 @@ from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.verdict import Outcome
 from gitmesh.core.model.format_versions import FORMAT_RELEASES
 from gitmesh.core.model.ids import node_of
+from gitmesh.report.status.verdict import closing_lines
 from gitmesh.text.wording import join_with_and
 
 
@@ -110,16 +111,15 @@ def _deploy(plan: UpgradePlan, minutes: int, on_progress: Callable[[str], None])
     """Deploy main twice, because the deployment that first names a release still uses the old formats."""
     folder = plan.checkout.folder
     on_progress("deploying main")
-    request = SyncRequest(probes_sites=False)  # an upgrade changes no service
-    verdict = sync_mesh(folder, request, minutes, on_progress)
-    if verdict.outcome not in (Outcome.HEALTHY, Outcome.INCOMPLETE):
-        return verdict.outcome
-
+    verdict = sync_mesh(folder, SyncRequest(), minutes, on_progress)
+    is_applied = verdict.outcome in (Outcome.HEALTHY, Outcome.INCOMPLETE)
     surveys = {each.name: each.survey for each in plan.nodes}
     controller = surveys.get(node_of(verdict.status.controller))
-    if controller and plan.checkout.fetched().record.formats != FORMAT_RELEASES[-1]:
+    if is_applied and controller and plan.checkout.fetched().record.formats != FORMAT_RELEASES[-1]:
         on_progress(f"deploying in format {FORMAT_RELEASES[-1]}")
         # The node's report explains a failed job.
         ShellStep(controller.route, f"{START_DEPLOY} || true").run()
-        verdict = sync_mesh(folder, request, minutes, on_progress)
+        verdict = sync_mesh(folder, SyncRequest(), minutes, on_progress)
+    for line in closing_lines(verdict):  # the status knows nothing about sites
+        on_progress(line)
     return verdict.outcome

@@ -34,22 +34,24 @@ def await_restore(
     ids: Collection[str],
     minutes: int | None,
     on_waiting: Callable[[str], None],
-    *,
-    probes_sites: bool = False,
+    unavailable: Collection[str] = (),
 ) -> bool:
     """Return True once main's assignments `ids` run, or False if main needs approval. Raises CommandError.
 
-    Without `minutes`, the wait lasts as long as the nodes report progress.
+    Without `minutes`, the wait lasts as long as the nodes report progress. Sites are requested, unless their
+    edge is among the assignments that are known to be `unavailable`.
     """
     checkout, activities = open_mesh(folder), set[tuple[str, str]]()
-    sites = sites_of(checkout, ids) if probes_sites else {}
+    sites = {id_: each for id_, each in sites_of(checkout, ids).items() if id_ in ids}
+    sites = {id_: each for id_, each in sites.items() if each.edge not in unavailable}
     expected = Expectation(
         services=ids,
         sites=expect_sites(sites),
         restores={id_: transfer for id_ in ids if (transfer := _restore_id(checkout, id_))},
         names=ids,
         concerning=[*ids, *map(node_of, ids)],
-        ignored=[Reason.ROTATING, Reason.CREDENTIAL_EXPOSED],
+        # A new machine gets its certificates only after the operator has changed DNS.
+        ignored=[Reason.ROTATING, Reason.CREDENTIAL_EXPOSED, Reason.AWAITS_CERTIFICATE],
     )
     expected = tolerating_earlier_failures(expected, checkout.mesh)
     polling = Polling(sites=sites, patience=_PATIENCE_SECONDS)

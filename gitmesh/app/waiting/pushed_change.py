@@ -45,8 +45,7 @@ def _named_assignments(mesh: Mesh, names: Collection[str]) -> list[Assignment]:
 
 def with_commit(expected: Expectation, pushed: Checkout, commit: str, image: str = "") -> Expectation:
     """Add the `commit` whose mesh is `pushed`, and its new images. `image` counts even if it is not new."""
-    parent = git_output(pushed.folder, "rev-parse", "--verify", "--quiet", f"{commit}^")
-    before = open_mesh(pushed.folder, parent, like=pushed).mesh if parent else pushed.mesh
+    before = open_mesh(pushed.folder, main_before(pushed.folder, commit), like=pushed).mesh
     images = {}
     for each in _named_assignments(pushed.mesh, expected.services or expected.names):
         old = _images(before, each.id)
@@ -58,6 +57,19 @@ def with_commit(expected: Expectation, pushed: Checkout, commit: str, image: str
         if pinned:
             images[each.id] = pinned
     return replace(expected, commit=commit, images=images)
+
+
+def main_before(folder: Path, commit: str) -> str:
+    """Return where main was before this clone pushed `commit`, or `commit` itself if someone else did.
+
+    A push may have several commits, and only git's log of origin's main tells how many.
+    """
+    log = (git_output(folder, "reflog", "show", "--format=%H %gs", _MAIN, "--") or "").splitlines()
+    own = f"{commit} update by push"
+    if log and own not in log:
+        return commit
+    before = f"{_MAIN}@{{{log.index(own) + 1}}}" if log else f"{commit}^"
+    return git_output(folder, "rev-parse", "--verify", "--quiet", before) or commit
 
 
 def tolerating_earlier_failures(expected: Expectation, mesh: Mesh) -> Expectation:
@@ -110,13 +122,16 @@ class LaterCommits(Struct):
         is_descendant = self.clone.is_ancestor(self.commit, deployed)
         # Commits that change nothing together, such as a change and its revert, are never deployed.
         later = deployed if is_descendant else _MAIN
-        return is_descendant, list(replaced_edits(self.clone.folder, self.commit, later))
+        folder = self.clone.folder
+        return is_descendant, list(
+            replaced_edits(folder, main_before(folder, self.commit), self.commit, later)
+        )
 
 
-def replaced_edits(folder: Path, commit: str, later: str) -> Iterator[str]:
-    """Yield the place of each edit of `commit` that the commit `later` has changed again."""
-    for path in sorted(_changed_paths(folder, f"{commit}^", commit) & _changed_paths(folder, commit, later)):
-        before, ours, theirs = (committed_bytes(folder, each, path) for each in (f"{commit}^", commit, later))
+def replaced_edits(folder: Path, base: str, commit: str, later: str) -> Iterator[str]:
+    """Yield the place of each edit between `base` and `commit` that `later` has changed again."""
+    for path in sorted(_changed_paths(folder, base, commit) & _changed_paths(folder, commit, later)):
+        before, ours, theirs = (committed_bytes(folder, each, path) for each in (base, commit, later))
         if ours is None or theirs is None:
             yield f"state of {path}"
             continue

@@ -43,7 +43,6 @@ class SyncRequest(Struct, frozen=True, kw_only=True):
     paused: str = ""
     """A node that main is meant to pause."""
     tolerates_earlier: bool = False
-    probes_sites: bool = True
 
 
 def sync_mesh(
@@ -76,11 +75,11 @@ def _expect(checkout: Checkout, request: SyncRequest) -> tuple[Expectation, dict
     clone = OperatorClone(checkout.folder)
     # A command that had nothing to push may run on another branch.
     commit = clone.head() if request.is_pushed and clone.is_ancestor("HEAD", "origin/main") else ""
-    if request.probes_sites and not commit:
+    if not commit:
         checkout.fetched()  # the clone may lack a merged pull request
     revision = commit or last_seen_commit(checkout.folder, MAIN)
     main = open_mesh(checkout.folder, revision, like=checkout) if revision else checkout
-    sites = sites_of(main, request.names) if request.probes_sites else {}
+    sites = sites_of(main, request.names)
     expected = Expectation(
         names=request.names,
         healthy=True,

@@ -19,7 +19,7 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.demo_clone import demo_folder
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.causes import Cause, subject_node
-from gitmesh.assess.expectation import Evidence, Expectation
+from gitmesh.assess.expectation import Evidence, Expectation, SiteProbe
 from gitmesh.assess.gaps import GapKind
 from gitmesh.assess.status import MeshStatus
 from gitmesh.assess.verdict import ChangeVerdict, judge
@@ -99,6 +99,7 @@ class _Observer(Struct):
     on_waiting: Callable[[str], None]
     requests_pulls: bool
     affected: set[str] = field(default_factory=set)
+    _timeouts: dict[str, SiteProbe] = field(default_factory=dict)
 
     def judge_reading(self, evidence: Evidence, finished: _Tags) -> ChangeVerdict:
         """Return the verdict, after the confirmations and probes that the reports call for."""
@@ -110,16 +111,23 @@ class _Observer(Struct):
         evidence = self._with_awaited(evidence, verdict, finished)
         verdict = judge(self.expected, evidence)
         if due := verdict.gaps_of(GapKind.SITE_UNPROBED):
-            self.on_waiting(f"requesting {due[0].detail}" + f" (and {len(due) - 1} more)" * (len(due) > 1))
-            evidence = replace(
-                evidence, probes=visit_sites({each.subject: self.polling.sites[each.subject] for each in due})
-            )
+            evidence = replace(evidence, probes=self._probe([each.subject for each in due]))
             verdict = judge(self.expected, evidence)
             for id_ in verdict.unverified:  # only its node can tell whether the edge is up
                 self.affected.update(map(node_of, verdict.status.copies_of(self.expected.sites[id_].edge)))
             self._add_affected(verdict)
             verdict = judge(self.expected, self._with_awaited(evidence, verdict, finished))
         return verdict
+
+    def _probe(self, ids: Collection[str]) -> dict[str, SiteProbe]:
+        """Request the sites. Without a route to them, each round would otherwise last a whole timeout."""
+        sites = {id_: self.polling.sites[id_] for id_ in ids if id_ not in self._timeouts}
+        if urls := [each.url for each in sites.values()]:
+            self.on_waiting(f"requesting {urls[0]}" + f" (and {len(urls) - 1} more)" * (len(urls) > 1))
+        probes = {id_: self._timeouts[id_] for id_ in ids if id_ not in sites} | visit_sites(sites)
+        if not self.expected.must_serve:
+            self._timeouts |= {id_: each for id_, each in probes.items() if each.timed_out}
+        return probes
 
     def _add_affected(self, verdict: ChangeVerdict) -> None:
         for cause in verdict.selection.causes:

@@ -292,7 +292,7 @@ def _restore_point(
     elif wait != 0 and (revoked := next((each for each in chosen.absent if each.is_revoked), None)):
         # No deployment starts the request, so a service that still runs would pass as restored.
         raise CommandError(f"{revoked.problem}, so the request stays pending", revoked.command)
-    elif wait != 0 and await_restore(folder, [id_], wait, command_progress().update, probes_sites=True):
+    elif wait != 0 and await_restore(folder, [id_], wait, command_progress().update):
         result = "stopped" if chosen.stays_stopped else "running"
         following = "gitmesh purge  # lists the replaced data after the next deployment"
         show(f"{id_} is restored and {result}")

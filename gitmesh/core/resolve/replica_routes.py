@@ -61,7 +61,7 @@ def health_paths(reader: FieldReader, assignment: Assignment) -> dict[str, str]:
     """Return the path of each container's HTTP check, by the node's port that leads to the checked port."""
     found = {}
     for container in reader.mesh.modules[assignment.module].containers.values():
-        check = _http_check(container)
+        check = http_check(container)
         for name in container.all_ports if "path" in check else ():
             port = reader.bindings.get((assignment.id, name))
             if port and check.get("port") in (name, port.fields["listens"]):
@@ -69,7 +69,7 @@ def health_paths(reader: FieldReader, assignment: Assignment) -> dict[str, str]:
     return found
 
 
-def _http_check(container: Container) -> Mapping[str, Json]:
+def http_check(container: Container) -> Mapping[str, Json]:
     return container.health.get("http", {}) if isinstance(container.health, Mapping) else {}
 
 

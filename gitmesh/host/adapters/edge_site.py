@@ -64,16 +64,18 @@ _KEEP_SMALL_BODY: Json = {
 """Older Caddy versions close a request's body after a failed connection attempt. Reading this placeholder
 replaces the body with a copy in memory, which survives. Larger bodies and streams are not copied."""
 
+_PROBE_MARKS = {PROBE_HEADER: [PROBE_OK], "Cache-Control": ["no-store"]}
 _ANSWER_PROBE: Json = {
     "handler": "subroute",
     "routes": [
         {
             "match": [{"header": {PROBE_HEADER: [PROBE_OK]}}],
-            "handle": [{"handler": "headers", "response": {"set": {PROBE_HEADER: [PROBE_OK]}}}],
+            "handle": [{"handler": "headers", "response": {"set": _PROBE_MARKS}}],
         }
     ],
 }
-"""Shows a command that the response, even an error or a denial, comes from this route."""
+"""Shows a command that the response, even an error or a denial, comes from this route. No cache may keep it,
+because a later command would take the copy for the edge's answer."""
 
 
 def served_names(consumer: Consumer, *asks: str) -> list[str]:

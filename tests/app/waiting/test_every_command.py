@@ -61,7 +61,7 @@ COMMANDS = {
     "fol": "node remove, while nodes follow the new roles",
     "log": "node remove --lost, while the old logins end",
     "los": "node remove --lost, while services are restored",
-    "end": "node remove, at its end; it turns any other verdict into a note",
+    "end": "node remove, at its end; it only notes problems other than those of sites and edges",
     "upg": "upgrade",
     "bak": "backup enable",
     "frg": "forge setup",
@@ -102,18 +102,19 @@ disk full earlier       F   F   .   .   .   .   .   .   .   .   .   .   .   .   
 other service failed    .   F   .   .   .   .   .   .   .   .   .   .   .   .   F   F   .   .
 secret rotating         w   w   w   w   .   w   .   .   .   .   .   .   .   w   w   w   .   .
 
-# The site, which `recover` leaves out because DNS follows it. Only `add` insists on a response.
-site not probed         w   w   w   w   w   .   w   .   .   .   .   .   .   .   w   .   .   .
-502 from our edge       F   F   F   F   F   .   F   .   .   .   .   .   .   .   F   .   .   .
-foreign server          u   u   u   u   u   .   u   .   .   .   .   .   .   .   u   .   .   .
-site unreachable        u   u   u   u   w   .   u   .   .   .   .   .   .   .   u   .   .   .
-closed proxy            u   u   u   u   u   .   u   .   .   .   .   .   .   .   u   .   .   .
-misconfigured proxy     u   u   u   u   w   .   u   .   .   .   .   .   .   .   u   .   .   .
-dead edge               F   F   F   F   F   .   F   .   .   .   .   .   .   .   F   F   .   .
-dead edge, other server F   F   F   F   F   .   F   .   .   .   .   .   .   .   F   F   .   .
-dead edge, other mesh   F   F   F   F   F   .   F   .   .   .   .   .   .   .   F   F   .   .
-edge stopped by hand    I   I   I   I   F   .   F   .   .   .   .   .   .   .   I   I   .   .
-edge not asked yet      w   w   w   w   w   w   w   .   .   .   .   .   .   .   w   w   .   .
+# The site. Only `add` insists on a response.
+site not probed         w   w   w   w   w   .   w   w   .   .   .   .   .   .   w   w   .   .
+502 from our edge       F   F   F   F   F   .   F   F   .   .   .   .   .   .   F   F   .   .
+foreign server          u   u   u   u   u   .   u   u   .   .   .   .   .   .   u   u   .   .
+site unreachable        u   u   u   u   w   .   u   u   .   .   .   .   .   .   u   u   .   .
+maintenance page        u   u   u   u   w   .   u   u   .   .   .   .   .   .   u   u   .   .
+closed proxy            u   u   u   u   u   .   u   u   .   .   .   .   .   .   u   u   .   .
+misconfigured proxy     u   u   u   u   w   .   u   u   .   .   .   .   .   .   u   u   .   .
+dead edge               F   F   F   F   F   .   F   F   .   .   .   .   .   .   F   F   .   .
+dead edge, other server F   F   F   F   F   .   F   F   .   .   .   .   .   .   F   F   .   .
+dead edge, other mesh   F   F   F   F   F   .   F   F   .   .   .   .   .   .   F   F   .   .
+edge stopped by hand    I   I   I   I   F   .   F   F   .   .   .   .   .   .   I   I   .   .
+edge not asked yet      w   w   w   w   w   w   w   w   .   .   .   .   .   .   w   w   .   .
 
 # What single commands expect besides.
 step unconfirmed        .   .   .   .   .   .   .   .   .   .   w   .   w   .   .   .   .   w
@@ -209,6 +210,7 @@ STATES = {
     "502 from our edge": state(answer=SiteAnswer.ERROR),
     "foreign server": state(answer=SiteAnswer.ANONYMOUS),
     "site unreachable": state(answer=SiteAnswer.UNREACHED),
+    "maintenance page": state(answer=SiteAnswer.UNAVAILABLE),
     "closed proxy": state(answer=SiteAnswer.UNFORWARDED),
     "misconfigured proxy": state(answer=SiteAnswer.REJECTED),
     "dead edge": state(reports(delphi=DEAD_EDGE), answer=SiteAnswer.UNREACHED),
@@ -259,8 +261,8 @@ def run_commands(folder):
     stage = SwitchStage(NodeProgress({}, {}, is_deployed=True), Mock(), Mock(), Mock())
     yield "frg", lambda: stage.wait(main, "athens", 60, print)
     write_mesh(folder, {ASSIGNMENT: f"{MESH[ASSIGNMENT]}restore: {{request: 2, point: 4f2a9c1e}}\n"})
-    yield "res", lambda: await_restore(folder, [SHOP], 1, print, probes_sites=True)
-    yield "rec", lambda: await_restore(folder, [SHOP], 1, print)
+    yield "res", lambda: await_restore(folder, [SHOP], 1, print)
+    yield "rec", lambda: await_restore(folder, [SHOP], 1, print, [GITEA])
 
 
 @pytest.fixture(scope="module")
@@ -301,8 +303,10 @@ THROUGH_A_COLUMN = {
 }
 """The files that need more than a clone to reach their wait, with the column of what they call."""
 OWN_LOOPS = {
-    "app/keys/approvals.py": "`approve` needs no clone, and awaits signed acknowledgements, not health",
-    "app/upgrade/nodes.py": "`upgrade` compares a node's reports before and after it installs the program",
+    "app/keys/approvals.py": "`approve` runs without a clone. Its released exit code says whether every node "
+    "has signed for this approval, which reveals withheld updates, and it claims nothing about health",
+    "app/upgrade/nodes.py": "Between two nodes, `upgrade` has deployed nothing, and main may need the new "
+    "version. It compares the node's reports before and after, and its final wait is the column `upg`",
 }
 WAITS = re.compile(
     r"await_(deployment|service|restore|points|first_points|test_message)|sync_(mesh|with_progress)|_reach"

@@ -10,17 +10,19 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
+from gitmesh.app.remove_node.waits import RemovalWaits
 from gitmesh.app.waiting.await_restore import await_restore
 from gitmesh.app.waiting.await_service import await_service
-from gitmesh.app.waiting.pushed_change import replaced_edits
+from gitmesh.app.waiting.pushed_change import replaced_edits, sites_of
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.expectation import SiteAnswer
 from gitmesh.assets import asset
 from gitmesh.core.model.behind_proxy import PROBE_HEADER, PROBE_OK
 from gitmesh.core.model.condition import MAIN, Reason
 from gitmesh.images.registry import RemoteImage
 from tests.app.publish.team import Team
 from tests.app.release.scripted_engine import DIGEST, ScriptedEngine
-from tests.app.waiting.scripted_nodes import ScriptedNodes, failed
+from tests.app.waiting.scripted_nodes import ScriptedNodes, failed, waiting
 from tests.app.waiting.shop_mesh import (
     ASSIGNMENT,
     EDGE,
@@ -159,11 +161,58 @@ def test_a_sync_of_the_mesh_requests_every_site(team, site, nodes, code, exit_co
     assert {each.args[0] for each in site.call_args_list} == {HOST, "git.example.org"}
 
 
+@pytest.mark.parametrize(
+    ("code", "has_content", "has_health_path", "expected"),
+    [
+        (503, True, False, SiteAnswer.UNAVAILABLE),
+        (503, False, True, SiteAnswer.ERROR),
+        (500, True, True, SiteAnswer.UNAVAILABLE),
+        (500, True, False, SiteAnswer.ERROR),
+        (502, True, True, SiteAnswer.ERROR),
+    ],
+)
+def test_a_services_own_error_may_be_intended(team, site, code, has_content, has_health_path, expected):
+    health = "    health: {http: {port: http, path: /healthz}}\n" * has_health_path
+    write_mesh(team.mesh, {MODULE: module(OLD) + health})
+    site.return_value = answer(code)
+    site.return_value.headers |= {"Content-Type": "text/html"} if has_content else {}
+    assert sites_of(open_mesh(team.mesh), [SHOP])[SHOP].visit().answer is expected
+
+
+def test_a_site_without_a_route_costs_one_timeout(team, site, nodes):
+    site.side_effect = TimeoutError
+    nodes.report(replace(reports(), vault=""))
+    done = gitmesh("sync", "shop", f"--repo={team.mesh}", "--format=json")
+    assert (done.exit_code, list(json.loads(done.stdout)["unverified_sites"])) == (0, [SHOP])
+    assert "delphi" in nodes.woken and site.call_count == 1
+
+
+def test_a_recovery_awaits_neither_certificates_nor_a_lost_edge(team, site, nodes):
+    site.side_effect = TimeoutError
+    nodes.report(reports(delphi={"conditions": [waiting(EDGE, Reason.AWAITS_CERTIFICATE, HOST)]}))
+    assert await_restore(team.mesh, [SHOP, EDGE], 9, print)
+    nodes.report(reports(delphi={"conditions": [failed(EDGE, Reason.CONTAINER_ENDED)]}))
+    assert await_restore(team.mesh, [SHOP], 9, print, [EDGE])
+    assert await_restore(team.mesh, [], 9, print)
+
+
+def test_a_removal_fails_only_for_a_broken_site_or_edge(team, site, nodes):
+    waits = RemovalWaits(team.mesh, 9, print)
+    assert waits.settle() == []
+    site.return_value = answer(502)
+    for reported in (reports(), reports(delphi={"conditions": [failed(EDGE, Reason.CONTAINER_ENDED)]})):
+        nodes.report(reported)
+        with pytest.raises(CommandError, match="EARLIER NOTE"):
+            waits.settle(["EARLIER NOTE"])
+    nodes.report(reports(athens={"conditions": [failed(SHOP, Reason.UNHEALTHY)]}))
+    assert waits.settle()
+
+
 def test_a_restore_fails_if_its_site_does(team, site, nodes):
-    assert await_restore(team.mesh, [SHOP], 9, print, probes_sites=True)
+    assert await_restore(team.mesh, [SHOP], 9, print)
     site.return_value = answer(502)
     with pytest.raises(CommandError, match="502"):
-        await_restore(team.mesh, [SHOP], 9, print, probes_sites=True)
+        await_restore(team.mesh, [SHOP], 9, print)
 
 
 # --- Teammates ---
@@ -215,6 +264,17 @@ def test_a_change_that_is_reverted_before_its_deployment_is_superseded(change, t
     assert change(1)["verdict"] == "superseded"
 
 
+@pytest.mark.parametrize(("is_own", "code"), [(True, 1), (False, 0)])
+def test_a_change_is_everything_that_the_clone_pushed(team, site, nodes, is_own, code):
+    if is_own:
+        team.commit({MODULE: module(NEW)})
+        team.commit({"notes.txt": ""})
+    else:
+        team.teammate_pushes({MODULE: module(NEW)})
+    nodes.report(pushing(team, {MODULE: module(THEIRS)}, THEIRS))
+    assert gitmesh("sync", "--commit", f"--repo={team.mesh}").exit_code == code
+
+
 def test_add_fails_if_its_image_is_replaced(team, site, nodes):
     team.commit({MODULE: module(NEW)})
     git(team.mesh, "push", "-q")
@@ -244,7 +304,6 @@ def test_add_fails_if_its_image_is_replaced(team, site, nodes):
     ],
 )
 def test_only_edits_of_the_same_value_replace_each_other(team, path, before, ours, theirs, is_replaced):
-    if before is not None:
-        team.commit({path: before})
+    base = "origin/main" if before is None else team.commit({path: before})
     commits = [team.commit({path: each}) for each in (ours, theirs)]
-    assert bool(list(replaced_edits(team.mesh, *commits))) is is_replaced
+    assert bool(list(replaced_edits(team.mesh, base, *commits))) is is_replaced

@@ -174,7 +174,10 @@ def test_only_a_probe_learns_that_the_edge_answered(edge: Edge, monkeypatch: pyt
     for label, code in (("open", 200), ("members", 302), ("office", 403), ("down", 502)):
         status, _, headers = edge.visit(label, headers={PROBE_HEADER: PROBE_OK})
         assert (status, headers.get_all(PROBE_HEADER)) == (code, [PROBE_OK])
+        assert "no-store" in headers.get_all("Cache-Control")
+        assert code != 502 or "Content-Type" not in headers  # which tells Caddy's errors from a service's
         assert PROBE_HEADER not in edge.visit(label)[2]
+        assert PROBE_HEADER not in edge.visit(label, headers={PROBE_HEADER: "other text"})[2]
 
 
 def test_allow_list_uses_the_connection_address(edge: Edge) -> None:
