@@ -28,7 +28,7 @@ from tests.host.settled_mesh import copy_of, servers_down, settled_mesh
 from tests.images.local_registry import confine_skopeo
 from tests.in_process_git import in_process_git
 from tests.in_process_queries import in_process_queries
-from tests.real import EXAMPLE_MESH, require
+from tests.real import EXAMPLE_MESH, NO_SITES, require
 from tests.shared_modules import shared_modules
 from tests.world import World
 
@@ -211,6 +211,7 @@ def _settings(home: Path, settings: Path) -> dict[str, str]:
         "GIT_TERMINAL_PROMPT": "0",
         "GIT_AUTHOR_DATE": "2026-01-01T00:00:00Z",
         "GIT_COMMITTER_DATE": "2026-01-01T00:00:00Z",
+        "PYTHONPATH": os.pathsep.join(filter(None, [str(NO_SITES), os.environ.get("PYTHONPATH")])),
         "TZ": "UTC",
         "LC_ALL": "C.UTF-8",
     }

@@ -9,6 +9,8 @@ import pytest
 
 PROJECT = Path(__file__).resolve().parent.parent
 EXAMPLE_MESH = (PROJECT / "tests/example-mesh").resolve(strict=True)
+NO_SITES = PROJECT / "tests/no_sites"
+"""A folder for the PYTHONPATH of gitmesh subprocesses, which then request no real site."""
 PUBLIC_CORPORA = ("api-descriptions", "compose", "templates", "vectors")
 """Other projects' data, which is not distributed with gitmesh. All other fixtures are in the repository."""
 

@@ -7,7 +7,7 @@ import zipfile
 from pathlib import Path
 
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY
-from tests.real import PROJECT
+from tests.real import NO_SITES, PROJECT
 from tests.world import World, git
 
 _RUN = f"""\
@@ -38,7 +38,9 @@ def write_wheel(folder: Path) -> Path:
 def write_launcher(folder: Path) -> Path:
     """Write a `gitmesh` script that runs this checkout, and return its path."""
     made = folder / "gitmesh"
-    made.write_text(f"#!/bin/sh\nPYTHONPATH='{PROJECT}' exec '{sys.executable}' -m gitmesh \"$@\"\n")
+    made.write_text(
+        f"#!/bin/sh\nPYTHONPATH='{PROJECT}:{NO_SITES}' exec '{sys.executable}' -m gitmesh \"$@\"\n"
+    )
     made.chmod(0o755)
     return made
 

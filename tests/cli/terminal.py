@@ -10,9 +10,9 @@ import termios
 from contextlib import suppress
 from pathlib import Path
 
-from tests.real import PROJECT
+from tests.real import NO_SITES, PROJECT
 
-SOURCE = str(PROJECT)
+SOURCE = f"{PROJECT}:{NO_SITES}"
 
 
 def _take_terminal():

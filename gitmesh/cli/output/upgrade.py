@@ -69,7 +69,7 @@ def describe_result(plan: UpgradePlan, result: UpgradeResult) -> Iterator[str]:
             yield "  try: gitmesh status --watch"
         case UpgradeOutcome.UNHEALTHY:
             yield "the nodes are upgraded and the commit is pushed, but the mesh has problems"
-            yield "  try: gitmesh status"
+            yield "  try: gitmesh sync  # shows the status, and requests the sites"
         case UpgradeOutcome.UPGRADED if not plan.is_whole_mesh:
             yield "to upgrade the rest of the mesh: gitmesh upgrade"
         case UpgradeOutcome.UPGRADED:

@@ -2,6 +2,8 @@
 
 import json
 import socket
+import subprocess
+import sys
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -213,6 +215,16 @@ def test_a_restore_fails_if_its_site_does(team, site, nodes):
     site.return_value = answer(502)
     with pytest.raises(CommandError, match="502"):
         await_restore(team.mesh, [SHOP], 9, print)
+
+
+def test_subprocesses_of_tests_request_no_site():
+    script = (
+        "import _socket, sys; assert _socket.getaddrinfo.__module__ == 'sitecustomize'\n"
+        "sys.modules['sitecustomize']._look_up = None\n"
+        "from gitmesh.app.nodes.site import Site\n"
+        "print(Site('shop.invalid', '', '').visit().answer)"
+    )
+    assert subprocess.check_output([sys.executable, "-c", script], text=True) == "unreached\n"
 
 
 # --- Teammates ---
