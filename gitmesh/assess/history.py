@@ -8,7 +8,13 @@ from enum import StrEnum
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.assess.outcomes import KeptOutcomes, change_failure, known_outcomes, node_running
+from gitmesh.assess.outcomes import (
+    KeptOutcomes,
+    change_failure,
+    known_outcomes,
+    node_running,
+    port_closed_since,
+)
 from gitmesh.assess.serving import Serving, serving_version
 from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.condition import Reason
@@ -121,7 +127,7 @@ def _with_outcome(entry: HistoryEntry, status: MeshStatus | None, kept: KeptOutc
     if is_current and (failure := change_failure(status, node, id_)):
         return replace(entry, result=ConfigResult.FAILED, reason=failure)
     if is_current and not recorded and node.has_accepted(status.seq):
-        is_serving = serving_version(node, id_) is Serving.CURRENT
+        is_serving = serving_version(node, id_) is Serving.CURRENT and port_closed_since(status, id_) is None
         return replace(entry, result=ConfigResult.HEALTHY) if is_serving else entry
     return entry
 
