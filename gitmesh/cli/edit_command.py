@@ -72,7 +72,7 @@ class EditCommand(Struct, frozen=True):
         enable_review(self.arguments["repo"])
         if options.dry_run:
             # A command that takes `dry_run` has more to show than the plan.
-            with nullcontext() if "dry_run" in self.arguments else dry_run():
+            with nullcontext() if "dry_run" in self.arguments else dry_run(self._pending_paths()):
                 self._call()
         elif options.is_pushing:
             self._run_and_publish()
@@ -80,6 +80,14 @@ class EditCommand(Struct, frozen=True):
             self._run_and_offer()
         else:
             self._run()
+
+    def _pending_paths(self) -> list[str]:
+        """Return the files of this command's earlier edit, if --sync or --pr would push them."""
+        if not (self.options.sync or self.options.pr):
+            return []
+        with report_errors_as(self.form):
+            repeated = self._repeated_edit(OperatorClone(open_settings(self.arguments["repo"]).folder))
+        return list(repeated.after) if repeated else []
 
     def _call(self) -> None:
         """Call the command. If JSON is wanted and it has only text, print that on standard error."""
@@ -133,6 +141,10 @@ class EditCommand(Struct, frozen=True):
                 change = review_change(base, change_to_offer(base, title, paths, other_work))
         except CommitRefusedError as error:
             print_plan(ChangePlan(error.checked))
+            click.echo(f"{_KEPT} until you complete or undo it: git status")
+        except click.Abort:
+            click.echo(f"\n{_KEPT}", err=True)
+            raise
         except DeclinedError:
             click.echo(f"{_KEPT}\n{next_step(edited, ())}")
         else:

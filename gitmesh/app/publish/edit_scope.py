@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from gitmesh.app.checks.git_hints import mesh_files_among
+from gitmesh.app.edits.allowances import clear_spent_allowances
 from gitmesh.app.edits.save_edits import COMMIT_AND_SYNC, WriteLog
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
@@ -18,6 +19,7 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.preview import PREVIEW_PURGE_PREFIX
+from gitmesh.core.model.refusal import Code
 from gitmesh.repo.git.tree import open_tree, unadded_files
 from gitmesh.text.safe import safe
 
@@ -68,7 +70,11 @@ def all_changes(base: Base) -> MeshChange:
         title = last.title
     else:
         title = _describe_edits(clone, paths) if paths else clone.subject(base.commit)
-    return MeshChange(title, files_on_disk(clone.folder, paths))
+    files, tree = files_on_disk(clone.folder, paths), open_mesh(clone.folder, quiet=True)
+    # `remove` wrote these entries, so the operator should not have to delete them.
+    spent = clear_spent_allowances(tree)
+    is_blocked = spent and any(each.code is Code.DROP_LEFTOVER for each in tree.resolve()[1])
+    return MeshChange(title, {**files, **spent} if is_blocked else files, drafts=files)
 
 
 def change_to_offer(base: Base, title: str, paths: Collection[str], other_work: set[str]) -> MeshChange:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -132,14 +132,24 @@ def print_plan(planned: ChangePlan) -> None:
 
 
 @contextmanager
-def dry_run() -> Iterator[None]:
-    """Stop the block before its first change, and print the plan instead. Exit with 3 if it is refused."""
+def dry_run(pending: Collection[str] = ()) -> Iterator[None]:
+    """Stop the block before its first change, and print the plan instead. Exit with 3 if it is refused.
+
+    The plan includes the uncommitted edits of the `pending` files, which the command would push.
+    """
     try:
         with recording_writes(is_dry_run=True):
             yield
     except DryRunError as stopped:
         with report_errors_as(change_options().form):
-            _print_dry_run(stopped)
+            _print_dry_run(_with_pending(stopped, pending) if pending else stopped)
+
+
+def _with_pending(edit: DryRunError, paths: Collection[str]) -> DryRunError:
+    from gitmesh.app.workspace.behind_main import without_uncommitted
+
+    edits = {path: edit.checkout.files.get(path) for path in paths}
+    return DryRunError(without_uncommitted(edit.checkout), {**edits, **edit.changes}, edit.notes)
 
 
 def _print_dry_run(edit: DryRunError) -> None:

@@ -310,17 +310,16 @@ def _remote_steps(old: Mesh, new: Resolution) -> Iterator[Step]:
 
 
 def _plans_for_removed_node(node: str, plans: tuple[AssignmentPlan, ...]) -> Iterator[AssignmentPlan]:
-    """Adjust the plans of a removed or revoked node, which gets no deploy and so stops nothing."""
+    """Adjust the plans of a removed or revoked node, which gets no deploy and so changes nothing."""
     runs_on = Step(
         Verb.CHANGE_NODE,
         "removed from the mesh",
         ("keeps running until you run `sudo gitmesh leave` on the node",),
     )
     for each in plans:
-        if each.assignment == f"mesh@{node}":
-            continue
-        kept = (step for step in each.steps if step.verb is Verb.KEEP_DIRECTORY)
-        yield replace(each, steps=(runs_on, *kept)) if each.change == "left" else each
+        if each.change == "left" and each.assignment != f"mesh@{node}":
+            kept = (step for step in each.steps if step.verb is Verb.KEEP_DIRECTORY)
+            yield replace(each, steps=(runs_on, *kept))
 
 
 def _with_new_ids(declaration: Declaration, nodes: Mapping[str, str]) -> Declaration:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.output.given_options import ChangeOptions
 from gitmesh.core.model.format_versions import V0_6
 from tests.app.publish.commands import ASSIGNMENT
@@ -126,7 +127,7 @@ def test_a_value_that_became_an_option_is_still_a_value(attempt, value):
 
 def test_ctrl_c_at_a_real_terminal_pushes_nothing(asked):
     code, said = run_on_terminal(asked.world.mesh, *SET.split(), question=QUESTION.encode(), given=b"\x03")
-    assert code == 130, said
+    assert code == 130 and "working tree" in said, said
     assert (pushed(asked), uncommitted(asked)) == ([], [ASSIGNMENT])
     code, said = run_on_terminal(asked.world.mesh, *SET.split(), question=QUESTION.encode(), given=b"p\n")
     assert (code, uncommitted(asked)) == (0, []), said
@@ -136,3 +137,26 @@ def test_a_push_prints_only_its_new_warnings(attempt):
     assert run(attempt, "set notes env.STORE=/opt/notes --sync") == 0 and "env.STORE:" in attempt.output
     assert run(attempt, f"{SET} --sync") == 0 and "env.STORE:" not in attempt.output
     assert run(attempt, "set notes env.MORE=/opt/more --pr") == 0 and "env.MORE:" in attempt.output
+
+
+def test_a_dry_run_plans_the_declined_edit_that_sync_would_push(attempt):
+    assert run(attempt, SET) == 0
+    assert run(attempt, f"{SET} --sync --dry-run") == 0 and "(not set) → b" in attempt.output
+
+
+def test_a_deployed_removal_does_not_block_a_handwritten_service(attempt):
+    world = attempt.world
+    for line in ("assign wiki sparta --sync", "remove wiki --yes --sync"):
+        run(attempt, line)
+        assert not world.deploy().refusals
+    git(world.mesh, "fetch", "-q")
+    assert open_mesh(world.mesh).mesh.allow_drop
+    world.write("assignments/sparta/shop.yaml", "")
+    run(attempt, "sync --commit")
+    assert not open_mesh(world.bare, "main").mesh.allow_drop and not uncommitted(attempt)
+
+
+def test_a_plan_promises_no_step_on_a_revoked_node(attempt):
+    assert run(attempt, SET) == 0
+    assert run(attempt, "node revoke athens") == 0
+    assert run(attempt, "plan") == 0 and "recreate" not in attempt.output, attempt.output
