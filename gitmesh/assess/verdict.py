@@ -5,7 +5,7 @@ A change is done only if no gap remains. Otherwise, the problems that count deci
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from enum import StrEnum
 
 from msgspec import Struct
@@ -104,15 +104,21 @@ def judge(expected: Expectation, evidence: Evidence) -> ChangeVerdict:
     evidence = _without_later_commits(expected, evidence)
     selection = select(expected, evidence.status)
     # Until a stage is complete, the evidence for the next one may describe the previous version.
-    gaps = (
-        commit_gaps(expected, evidence)
-        or list(report_gaps(expected, evidence, selection))
-        or list(site_gaps(expected, evidence))
-    )
+    if not (gaps := commit_gaps(expected, evidence)):
+        gaps = list(report_gaps(expected, evidence, selection))
+        others = [each for each in selection.causes if not _is_doubted(each.condition, expected.sites)]
+        if not (gaps and any(report_gaps(expected, evidence, replace(selection, causes=others)))):
+            gaps += site_gaps(expected, evidence)
     if edges := [each.subject for each in gaps if each.kind is GapKind.EDGE_DOWN]:
         of_edges = select(Expectation(names=edges, concerning=edges), evidence.status).causes
         selection = replace(selection, causes=list(dict.fromkeys((*selection.causes, *of_edges))))
     return _decide(ChangeVerdict(ChangeState.WAITING, gaps, selection, expected, evidence))
+
+
+def _is_doubted(condition: Condition, sites: Collection[str]) -> bool:
+    """Return whether an edge cannot reach one of `sites`. A request is minutes faster than a new report."""
+    is_waiting = condition.severity is Severity.WAITING
+    return is_waiting and condition.reason is Reason.PORT_UNREACHABLE and condition.subject in sites
 
 
 def _without_later_commits(expected: Expectation, evidence: Evidence) -> Evidence:
@@ -156,7 +162,8 @@ def _has_deploy_failed(verdict: ChangeVerdict) -> bool:
 
 def _is_in_progress(verdict: ChangeVerdict) -> bool:
     """Return whether a node or a probe can still change the verdict."""
-    conditions = verdict.selection.conditions
+    broken = [each.subject for each in verdict.gaps_of(GapKind.SITE_ERROR)]
+    conditions = [each for each in verdict.selection.conditions if not _is_doubted(each, broken)]
     skipped = () if verdict.expected.awaits_timers else verdict.evidence.unreachable
     waits = [
         each

@@ -390,7 +390,8 @@ def test_normal_steps_do_not_read_as_errors():
     verdict = judge(SYNC, Evidence(with_conditions(*steps, exposed, lost)))
     lines = set(stage_lines(verdict, ()))
     assert len(lines) == 4 and not any("ERROR" in each for each in lines)
-    assert set(stage_lines(verdict, verdict.selection.causes)) - lines == {f"{SHOP} ERROR"}
+    lasting = set(stage_lines(verdict, verdict.selection.causes)) - lines
+    assert {each.split()[-2] for each in lasting} == {SHOP, "app1@athens", "app2@athens"}
 
 
 def test_an_overdue_step_and_a_transfers_progress_keep_their_messages():

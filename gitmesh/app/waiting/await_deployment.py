@@ -12,14 +12,17 @@ from msgspec.structs import replace
 from gitmesh.app.remote.access import ssh_prefix_lookup
 from gitmesh.app.waiting.sync_rounds import Polling, sync_rounds
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.assess.causes import Cause
 from gitmesh.assess.expectation import Expectation
 from gitmesh.assess.gaps import GapKind
 from gitmesh.assess.verdict import FINAL_GAPS, ChangeState, ChangeVerdict, Outcome
 from gitmesh.core.model.condition import Severity
 from gitmesh.report.screen import PIPE, Screen
 from gitmesh.report.status.mesh import render
-from gitmesh.report.status.verdict import closing_lines, stage_lines
+from gitmesh.report.status.verdict import closing_lines, gap_lines, stage_lines
 from gitmesh.text.safe import safe
+
+_SLOW_STEP_SECONDS = 45
 
 
 def await_deployment(
@@ -42,14 +45,12 @@ def await_deployment(
                 return verdict
             # Other work, such as a transfer, may delay the verdict on a failure for hours.
             is_current = verdict.is_deployed and not verdict.evidence.awaited
-            causes = [
-                each for each in verdict.selection.causes if each.condition.severity is not Severity.WAITING
-            ]
-            problems.track(each.condition.key for each in causes)
+            causes = verdict.selection.causes
+            problems.track(map(_state_of, causes))
             lasting = [
                 each
                 for each in causes
-                if is_current and problems.seconds(each.condition.key) >= polling.patience
+                if is_current and problems.seconds(_state_of(each)) >= _silence(each, polling)
             ]
             for line in dict.fromkeys(stage_lines(verdict, lasting)):
                 on_waiting(line)
@@ -60,6 +61,8 @@ def await_deployment(
 
 def describe_wait(verdict: ChangeVerdict, repo: Path | None, screen: Screen = PIPE) -> str:
     """Return the final status, what remains, and the caveats."""
+    if verdict.gaps_of(GapKind.REPLACED):  # the status is that of another change
+        return "\n".join(map(safe, gap_lines(verdict)))
     status = render(verdict.overview, ssh_prefix_lookup(repo), screen=screen)
     return "\n".join([status, *map(safe, closing_lines(verdict))])
 
@@ -71,6 +74,15 @@ def _ends_wait(verdict: ChangeVerdict, seconds: float, polling: Polling) -> bool
     if verdict.outcome is Outcome.AWAITS_APPROVAL:
         return not polling.outlasts_approval
     return verdict.outcome is not Outcome.TIMED_OUT
+
+
+def _state_of(cause: Cause) -> Hashable:
+    return cause.condition.key, cause.condition.severity
+
+
+def _silence(cause: Cause, polling: Polling) -> int:
+    """Return for how many seconds the cause is treated as a normal step, whose details are not shown."""
+    return _SLOW_STEP_SECONDS if cause.condition.severity is Severity.WAITING else polling.patience
 
 
 class _Stopwatch:

@@ -72,6 +72,6 @@ def not_ready_error(id_: str, why: str) -> CommandError:
     module, _, node = id_.partition("@")
     undo = f"gitmesh remove {id_} --sync (the data is kept)"
     return CommandError(
-        f"{why}\nto undo: {undo}\nto continue waiting:",
+        f"{why}\nto undo: {undo}\nto check again:",
         shlex.join(("gitmesh", "add", module, "--node", node)),
     )

@@ -132,11 +132,21 @@ def replaced_edits(folder: Path, base: str, commit: str, later: str) -> Iterator
     """Yield the place of each edit between `base` and `commit` that `later` has changed again."""
     for path in sorted(_changed_paths(folder, base, commit) & _changed_paths(folder, commit, later)):
         before, ours, theirs = (committed_bytes(folder, each, path) for each in (base, commit, later))
+        last = (
+            "log",
+            "-1",
+            "--no-show-signature",
+            "--format=%h by %an: %s",
+            f"{commit}..{later}",
+            "--",
+            path,
+        )
+        place = f"{path} ({by})" if (by := git_output(folder, *last)) else path
         if ours is None or theirs is None:
-            yield f"state of {path}"
+            yield f"state of {place}"
             continue
         for keys in _replaced_keys(*(_parse(path, each or b"") for each in (before, ours, theirs))):
-            yield f"value for {'.'.join(keys)} in {path}" if keys else f"content in {path}"
+            yield f"value for {'.'.join(keys)} in {place}" if keys else f"content in {place}"
 
 
 def _changed_paths(folder: Path, old: str, new: str) -> set[str]:

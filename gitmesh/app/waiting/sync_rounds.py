@@ -51,8 +51,11 @@ class Polling(Struct, frozen=True, kw_only=True):
     """Whether healthy nodes must keep pulling, because no condition shows the awaited work."""
     patience: int = 0
     """How many seconds a failure must last to end the wait."""
-    site_patience: int = 90
-    """The same for a site's error. A service without a health check is reported before it is ready."""
+    site_patience: int = 60
+    """The same for a site's error. A service without a health check is reported before it is ready.
+
+    The edge holds each request to a closed port for another minute, before the first error.
+    """
     outlasts_approval: bool = False
     """Whether to keep waiting while the deployment needs an approval."""
 

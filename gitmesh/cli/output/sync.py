@@ -35,9 +35,7 @@ _SERVICE_COMMANDS = {
     (Outcome.INCOMPLETE, Reason.ASSIGNMENT_PAUSED): "resume",
     (Outcome.TIMED_OUT, Reason.STARTING): "logs",
 }
-_SUPERSEDED = (
-    f"this change is not deployed, because a later commit replaced it\n  try: {REVIEW_LATER_COMMITS}"
-)
+_SUPERSEDED = f"this change was pushed, but a later commit has replaced it\n  try: {REVIEW_LATER_COMMITS}"
 _EXIT_CODES = {Outcome.HEALTHY: 0, Outcome.PAUSED: 0, Outcome.REFUSED: 3}
 
 
@@ -74,7 +72,8 @@ def sync_with_progress(
     try:
         verdict = sync_mesh(repo, request, minutes, command_progress().update)
     except KeyboardInterrupt:
-        click.echo("\nthe deployment continues\nto resume waiting: gitmesh sync", err=True)
+        again = safe(shlex.join(["gitmesh", "sync", *names]))
+        click.echo(f"\nthe deployment continues\nto resume waiting: {again}", err=True)
         raise
     overview = verdict.overview
     document = {
@@ -100,7 +99,13 @@ def _conclusion(verdict: ChangeVerdict) -> str:
     if verdict.outcome is Outcome.FAILED and (broken := verdict.gaps_of(GapKind.SITE_ERROR)):
         id_ = safe(shlex.quote(broken[0].subject))
         return f"main is deployed, but the site of {id_} fails\n  try: gitmesh logs {id_}"
-    return describe_verdict(verdict.outcome, verdict.selection.conditions, list(verdict.expected.names))
+    conditions, deployed_at = verdict.selection.conditions, verdict.status.approved
+    text = describe_verdict(verdict.outcome, conditions, list(verdict.expected.names))
+    is_older = all(0 < each.since < deployed_at and each.severity.needs_attention for each in conditions)
+    if verdict.outcome is Outcome.FAILED and verdict.is_deployed and conditions and is_older:
+        subjects = safe(", ".join(sorted({each.subject for each in conditions})))
+        text += f"\nmain is deployed, and the problems of {subjects} began earlier"
+    return text
 
 
 def _describe_success(verdict: ChangeVerdict) -> list[str]:

@@ -35,7 +35,7 @@ _STAGES = {
 """The stage of each reason whose message would read as an error, or change at every step."""
 _GAPS = {
     GapKind.HISTORY_UNREAD: "main has later commits, which cannot be fetched",
-    GapKind.REPLACED: "a later commit replaced this change: {subject} {detail}",
+    GapKind.REPLACED: "{subject} now {detail}",
     GapKind.UNREPORTED: "{subject} has not reported yet",
     GapKind.NOT_RUNNING: "{subject} is not running yet",
     GapKind.NOT_REMOVED: "{subject} is not removed yet",
@@ -51,14 +51,17 @@ _GAPS = {
 
 
 def stage_lines(verdict: ChangeVerdict, lasting: Collection[Cause]) -> Iterator[str]:
-    """Yield what the change waits for. Of the failures, only the `lasting` ones are mentioned."""
+    """Yield what the change waits for. Only `lasting` failures and starts are described in detail."""
     if verdict.gaps_of(GapKind.UNDEPLOYED) and not (verdict.is_deployed or verdict.status.controller):
         yield "no node runs the controller, so CI or a git hook must deploy main"
     failures = {each.condition for each in lasting}
     for cause in fold_causes(verdict.selection.causes):
         condition, others = cause.condition, f" (and {len(cause.alike)} more)" * bool(cause.alike)
         stage = _STAGES.get(condition.reason, "{subject} {message}")
-        if condition.severity is Severity.WAITING or condition.reason is Reason.CREDENTIAL_EXPOSED:
+        is_slow_start = stage == _STARTING and condition in failures
+        if is_slow_start and condition.severity is Severity.WAITING:
+            yield f"still waiting: {describe_cause(cause)}{others}"
+        elif condition.severity is Severity.WAITING or condition.reason is Reason.CREDENTIAL_EXPOSED:
             yield stage.format(subject=condition.subject, message=condition.message) + others * ("{" in stage)
         elif condition.severity is Severity.OVERDUE or condition in failures:
             yield describe_cause(cause) + others
@@ -72,8 +75,11 @@ def stage_lines(verdict: ChangeVerdict, lasting: Collection[Cause]) -> Iterator[
 
 def closing_lines(verdict: ChangeVerdict) -> list[str]:
     """Return what the final status does not show: the remaining gaps, then the caveats."""
-    gaps = () if verdict.is_done else dict.fromkeys(map(_describe_gap, _unexplained(verdict)))
-    return [*gaps, *_vault_notes(verdict), *caveat_lines(verdict)]
+    return [*gap_lines(verdict), *_vault_notes(verdict), *caveat_lines(verdict)]
+
+
+def gap_lines(verdict: ChangeVerdict) -> list[str]:
+    return [] if verdict.is_done else list(dict.fromkeys(map(_describe_gap, _unexplained(verdict))))
 
 
 def caveat_lines(verdict: ChangeVerdict) -> list[str]:

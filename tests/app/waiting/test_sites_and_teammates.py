@@ -24,7 +24,7 @@ from gitmesh.core.model.condition import MAIN, Reason
 from gitmesh.images.registry import RemoteImage
 from tests.app.publish.team import Team
 from tests.app.release.scripted_engine import DIGEST, ScriptedEngine
-from tests.app.waiting.scripted_nodes import ScriptedNodes, failed, waiting
+from tests.app.waiting.scripted_nodes import ScriptedNodes, failed, runs, waiting
 from tests.app.waiting.shop_mesh import (
     ASSIGNMENT,
     EDGE,
@@ -35,6 +35,7 @@ from tests.app.waiting.shop_mesh import (
     OLD,
     SHOP,
     THEIRS,
+    VAULT,
     module,
     reports,
 )
@@ -181,6 +182,17 @@ def test_a_services_own_error_may_be_intended(team, site, code, has_content, has
     assert sites_of(open_mesh(team.mesh), [SHOP])[SHOP].visit().answer is expected
 
 
+def test_a_request_decides_about_a_port_that_the_edge_cannot_reach(team, site, nodes):
+    closed = waiting(EDGE, Reason.PORT_UNREACHABLE, "cannot reach it: REFUSED", on=SHOP)
+    edge = {"conditions": [closed], "assignments": runs(VAULT) | runs(EDGE, state="waiting")}
+    for code, result in ((502, "failed"), (200, "timed-out")):
+        nodes.report(reports(delphi=edge))
+        site.return_value = answer(code)
+        done = gitmesh("sync", "--wait=3", f"--repo={team.mesh}", "--format=json")
+        assert json.loads(done.stdout)["result"] == result and "REFUSED" in done.stderr
+        assert (nodes.readings < 8) is (code == 502)
+
+
 def test_a_site_without_a_route_costs_one_timeout(team, site, nodes):
     site.side_effect = TimeoutError
     nodes.report(replace(reports(), vault=""))
@@ -246,7 +258,7 @@ def test_a_replaced_image_or_setting_fails_the_change(change, team, nodes, form)
     nodes.report(pushing(team, theirs, THEIRS))
     result = change(1, form)
     if form == "text":
-        assert "  image " not in result and "  address " not in result
+        assert "by Ada" in result and "  image " not in result and "  address " not in result
     else:
         assert (result["result"], result["verdict"], change.document.get("image")) == (
             "failed",
