@@ -171,7 +171,8 @@ def test_only_a_passing_pull_request_merges(
     origin, _ = create_repositories(gitea, "acme/merges")
     clone, runner = protected_clone(origin, tmp_path / "clone"), ActionsRunner(gitea, tmp_path)
     monkeypatch.setenv("GITMESH_FORGE_TOKEN", origin.token)
-    monkeypatch.setattr("gitmesh.app.publish.publisher.check_commit", Mock())  # this repository is no mesh
+    # This repository is no mesh.
+    monkeypatch.setattr("gitmesh.app.publish.publisher.check_commit", Mock(return_value=None))
     for number, title in enumerate(("bad", "good"), 1):
         change = MeshChange(title, {title: b""}, must_resolve=False)
         proposal = publish(update_main(OperatorClone(clone)), change)
