@@ -8,13 +8,7 @@ from enum import StrEnum
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.assess.outcomes import (
-    KeptOutcomes,
-    change_failure,
-    known_outcomes,
-    node_running,
-    port_closed_since,
-)
+from gitmesh.assess.outcomes import KeptOutcomes, change_failure, known_outcomes, node_running
 from gitmesh.assess.serving import Serving, serving_version
 from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.condition import Reason
@@ -126,8 +120,9 @@ def _with_outcome(entry: HistoryEntry, status: MeshStatus | None, kept: KeptOutc
     is_current = entry.until is None and entry.time <= status.approved and id_ in node.assignments
     if is_current and (failure := change_failure(status, node, id_)):
         return replace(entry, result=ConfigResult.FAILED, reason=failure)
-    if is_current and not recorded and node.has_accepted(status.seq):
-        is_serving = serving_version(node, id_) is Serving.CURRENT and port_closed_since(status, id_) is None
+    is_undecided = any(each.result is ConfigResult.UNKNOWN for each in node.outcomes.get(id_, ())[-1:])
+    if is_current and not recorded and not is_undecided and node.has_accepted(status.seq):
+        is_serving = serving_version(node, id_) is Serving.CURRENT
         return replace(entry, result=ConfigResult.HEALTHY) if is_serving else entry
     return entry
 

@@ -13,12 +13,10 @@ from gitmesh.assess.status import BEHIND, PAUSED, STALE, STOPPED, UNKNOWN, MeshS
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.image_versions import distinct_tags, tag_of
-from gitmesh.core.model.service_outcomes import CHANGE_FAILURES, ConfigOutcome, ConfigResult, failure_reason
+from gitmesh.core.model.service_outcomes import CHANGE_FAILURES, ConfigOutcome, failure_reason
 
 KeptOutcomes = Mapping[str, Sequence[ConfigOutcome]]
 """The outcomes that the deploy branch keeps of moved services and revoked nodes, by assignment."""
-_NOTICE_SECONDS = 90
-"""How long a port may have been closed before another service's pull noticed it."""
 
 
 class VersionState(Struct, frozen=True):
@@ -49,25 +47,9 @@ def node_running(status: MeshStatus, id_: str) -> NodeStatus | None:
 
 
 def known_outcomes(status: MeshStatus | None, kept: KeptOutcomes, id_: str) -> list[ConfigOutcome]:
-    """Return the assignment's kept outcomes, followed by its reported ones, which may be newer.
-
-    A node trusts the health check, which may pass on a closed port. That is no evidence of serving.
-    """
-    if status is None or (node := node_running(status, id_)) is None:
-        return list(kept.get(id_, ()))
-    closed, outcomes = port_closed_since(status, id_), list(kept.get(id_, ()))
-    for each in node.outcomes.get(id_, ()):
-        is_doubtful = closed is not None and each.since >= closed - _NOTICE_SECONDS
-        is_disproved = is_doubtful and each.result is ConfigResult.HEALTHY
-        outcomes.append(replace(each, result=ConfigResult.UNKNOWN) if is_disproved else each)
-    return outcomes
-
-
-def port_closed_since(status: MeshStatus, id_: str) -> int | None:
-    """Return since when the edge or another client has found the assignment's port closed, if one has."""
-    reported = (each for node in status.nodes for each in node.conditions)
-    witnesses = (each for each in reported if each.reason is Reason.PORT_UNREACHABLE and each.on == id_)
-    return min((each.since for each in witnesses), default=None)
+    """Return the assignment's kept outcomes, followed by its reported ones, which may be newer."""
+    node = node_running(status, id_) if status else None
+    return [*kept.get(id_, ()), *(node.outcomes.get(id_, ()) if node else ())]
 
 
 def change_failure(status: MeshStatus, node: NodeStatus, id_: str) -> Reason | None:

@@ -36,6 +36,7 @@ from gitmesh.core.declare.route_spec import (
     health_hosts,
     proxy_options,
     request_log_options,
+    site_spec,
     start_first_ports,
 )
 from gitmesh.core.definition.unused import contract_fields_read
@@ -63,7 +64,7 @@ from gitmesh.core.model.declaration import (
     assignment_holes,
     holes,
 )
-from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4, V0_5, can_read
+from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4, V0_5, V0_6, can_read
 from gitmesh.core.model.hosted import HOSTED, is_hosted_by
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of
@@ -349,6 +350,9 @@ def _build_assignment_spec(
         health_hosts=health_hosts(resolution.reader, own_bindings, containers)
         if can_read(resolution.formats, V0_4)
         else {},
+        site=site_spec(resolution.reader, own_bindings, containers)
+        if can_read(resolution.formats, V0_6)
+        else None,
     )
 
 

@@ -40,6 +40,7 @@ def build_replica_spec(local: AssignmentSpec, lead_id: str, lead: AssignmentSpec
         checks=local.checks,
         hosts=local.hosts,
         health_hosts=local.health_hosts,
+        site=local.site,
         connects=local.connects,
         outbound=local.outbound,
         guards=local.guards,

@@ -381,6 +381,15 @@ class ProvisionSpec(Struct, frozen=True):
     """Like `left`, for consumers whose data was purged."""
 
 
+class SiteSpec(Struct, frozen=True):
+    """Where the edge sends a request for a service's front page: `path` at a `container`'s own `port`."""
+
+    container: str
+    port: int
+    name: str
+    path: str = "/"
+
+
 class AssignmentSpec(Struct, frozen=True):
     """The desired state of one assignment."""
 
@@ -431,6 +440,8 @@ class AssignmentSpec(Struct, frozen=True):
     """For a replica, the ID of the assignment whose identity, secrets and data it shares."""
     awaits_lead: bool = False
     """Whether a former lead may still run jobs, so that this copy runs none and keeps its version."""
+    site: SiteSpec | None = None
+    """The page that must respond before a configuration is reported healthy. No decision depends on it."""
 
     @property
     def destinations(self) -> set[Destination]:
@@ -445,6 +456,13 @@ class AssignmentSpec(Struct, frozen=True):
     def runs(self) -> tuple[ContainerSpec, ...]:
         """Return the specs of all containers, followed by those of all jobs."""
         return (*self.containers.values(), *(job.spec for job in self.jobs.values()))
+
+
+def runs_differently(old: AssignmentSpec | None, new: AssignmentSpec | None) -> bool:
+    """Return whether two specs differ in more than the page that is requested for their outcome."""
+    if old is None or new is None:
+        return old is not new
+    return replace(old, site=new.site) != new
 
 
 class StampSpec(Struct, frozen=True):

@@ -82,6 +82,15 @@ class HttpCheck(Struct, frozen=True):
     host: str = ""
 
 
+def is_site_broken(status: int, *, has_content: bool, has_health_path: bool) -> bool:
+    """Return whether this response to a request for the front page proves that a site does not work."""
+    if status < 500 or status == 501:  # a service without a front page may not implement the request
+        return False
+    if status == 503:  # a maintenance page has content, unlike Caddy's "no copy is up"
+        return not has_content
+    return status in (502, 504) or not has_health_path
+
+
 class TcpCheck(Struct, frozen=True):
     """A health check in which `port` must accept a connection."""
 

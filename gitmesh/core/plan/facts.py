@@ -56,8 +56,10 @@ def assignment_facts(spec: AssignmentSpec) -> Iterator[Fact]:
         part = f"{name} on the machine itself" if job.where == "host" else name
         yield from _container_facts(part, job.spec)
         yield from leaf_facts(encode(job), part, ("spec",))
-    # Start-up dependencies, credential checks and the release history confer no privilege.
-    rest = replace(spec, directories={}, containers={}, jobs={}, needs=(), checks={}, release_images=())
+    # Start-up dependencies, credential checks, the release history and the probed page confer no privilege.
+    rest = replace(
+        spec, directories={}, containers={}, jobs={}, needs=(), checks={}, release_images=(), site=None
+    )
     yield from leaf_facts(encode(rest), "")
 
 

@@ -25,6 +25,7 @@ from gitmesh.core.model.declaration import (
     ProvisionSpec,
     PublishSpec,
     RegistrySpec,
+    runs_differently,
 )
 from gitmesh.core.model.dependencies import sort_by_dependency, unmet_dependencies
 from gitmesh.core.model.ids import assignment_of
@@ -128,7 +129,7 @@ def plan_node(
             pulled = _images_used([current[each]]) - images
             images |= pulled
             steps += [Step(Verb.PULL_IMAGE, image) for image in sorted(pulled)]
-        if steps or previous.get(each) != current.get(each):
+        if steps or runs_differently(previous.get(each), current.get(each)):
             kind = "new" if each not in previous else "changed" if each in current else "left"
             planned.append(AssignmentPlan(each, kind, sort_steps(steps)))
     return (*_plan_node_settings(change, secrets), *planned)

@@ -10,6 +10,7 @@ from functools import cache
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.model.declaration import runs_differently
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Mesh
@@ -197,7 +198,7 @@ def _edited_assignments(old: Snapshot, new: Snapshot, nodes: Iterable[str]) -> I
     for node in nodes:
         if (before := old.assignments(node)) is not None:
             for id_, spec in (new.assignments(node) or {}).items():
-                if before.get(id_) != spec and old.settings(id_) != new.settings(id_):
+                if runs_differently(before.get(id_), spec) and old.settings(id_) != new.settings(id_):
                     yield id_
 
 

@@ -65,6 +65,19 @@ def _container_health(
         return Health(HealthState.UNHEALTHY, error_reason(error), Reason.UNHEALTHY)
 
 
+def sample_sites(runtime: Runtime, runs: Collection[FilledAssignment]) -> dict[str, str]:
+    """Request the front pages in parallel. Return why each assignment's does not work, or ""."""
+
+    def site_problem(filled: FilledAssignment) -> tuple[str, str]:
+        try:
+            return filled.id, runtime.site_problem(filled, filled.spec.site) if filled.spec.site else ""
+        except (ContainerError, OSError) as error:
+            return filled.id, error_reason(error)
+
+    with ThreadPoolExecutor(MAX_PARALLEL_PROBES) as pool:
+        return dict(pool.map(site_problem, runs))
+
+
 def with_early_failure(runtime: Runtime, filled: FilledAssignment, sample: HealthSample) -> HealthSample:
     """Return a sample that fails before its health timeout if the container cannot start or keeps exiting."""
     if sample.health.reason in (Reason.START_FAILED, Reason.PORT_TAKEN):

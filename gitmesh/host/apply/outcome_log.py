@@ -26,15 +26,22 @@ from gitmesh.core.model.service_outcomes import (
     is_own_file,
 )
 from gitmesh.fsops import RootDir
+from gitmesh.host.apply.health import sample_sites
 from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.apply.versions import has_rotated_secret
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.home import HOME
 from gitmesh.host.node.state import AppliedAssignment, RunHistory, StateStore
+from gitmesh.host.runtimes.base import Runtime
+from gitmesh.host.runtimes.slots import in_slots
 
 _OUTCOMES = f"{HOME}/outcomes.json"
 _MAX_DEPARTED = 10
 """The number of moved or removed services whose outcomes stay in the report."""
+_WARM_UP_SECONDS = 600
+"""For this long after a service became healthy, every pull requests a site that has not served yet."""
+_SITE_RETRY_SECONDS = 3000
+"""How often it is requested afterwards. Even an idle node has a full pull every hour."""
 
 
 class _LoggedConfig(Struct, frozen=True):
@@ -49,6 +56,15 @@ class _LoggedConfig(Struct, frozen=True):
     disposable: bool = False
     secrets: str = ""
     """A digest of the versions of the secrets with which it was healthy."""
+    site_problem: str = ""
+    """Why its site is not known to have served. The node's own decisions ignore this."""
+    site_requested: int = 0
+
+    @property
+    def reported(self) -> ConfigOutcome:
+        """Return the outcome for the report, where a passing health check alone is not `healthy`."""
+        is_unproven = self.site_problem and self.outcome.result is ConfigResult.HEALTHY
+        return replace(self.outcome, result=ConfigResult.UNKNOWN) if is_unproven else self.outcome
 
     def with_result(self, result: ConfigResult, now: int, reason: Reason | None = None) -> _LoggedConfig:
         if self.is_stable or self.outcome.result is result:
@@ -67,7 +83,7 @@ class _OutcomeLog(Struct, frozen=True):
 
 def logged_outcomes(root: RootDir, node: str) -> dict[str, tuple[ConfigOutcome, ...]]:
     """Return the outcomes of each assignment, oldest first."""
-    return {f"{name}@{node}": tuple(each.outcome for each in log) for name, log in _load(root).items()}
+    return {f"{name}@{node}": tuple(each.reported for each in log) for name, log in _load(root).items()}
 
 
 def may_apply_stop_first(root: RootDir, version: FilledAssignment, applied: AppliedAssignment) -> bool:
@@ -87,13 +103,18 @@ def record_outcomes(
     filled: FilledDeclaration,
     summary: ApplySummary,
     conditions: Collection[Condition],
+    runtime: Runtime,
     *,
     approval: int,
     now: int,
-) -> None:
-    """Record a pull's results for the services of the numbered `approval`. Raises OSError."""
+) -> list[str]:
+    """Record a pull's results for the services of the numbered `approval`. Raises OSError.
+
+    Return a remark for each healthy service whose site has not served.
+    """
     state, before, after = StateStore(root), _load(root), {}
     histories, bundle = state.run_histories(), state.accepted_name()
+    unserved: list[str] = []
     for id_ in filled.declared | filled.stopped.keys():
         log = [each.with_serving(None) for each in before.get(module_of(id_), ())]
         version = filled.assignments.get(id_)
@@ -102,14 +123,38 @@ def record_outcomes(
         if version and id_ not in summary.paused and id_ not in filled.stopped:
             log[-1] = replace(log[-1], digest=version.digest).with_serving(summary.outdated_tags.get(id_))
             reason = failure_reason(_conditions_of(version, summary, conditions))
-            _judge(log, histories.get(id_), reason, bundle, now)
+            _judge(log, histories.get(id_), reason, bundle, now, has_site=version.spec.site is not None)
             if not reason and _works(histories.get(id_), version):
                 _add_working_secrets(log, version, approval, now)
+                if log[-1].site_problem:
+                    unserved.append(id_)
         if log:
             after[module_of(id_)] = tuple(log[-MAX_OUTCOMES:])
+    due = [id_ for id_ in unserved if _is_site_due(after[module_of(id_)][-1], histories[id_], now)]
+    for id_, problem in _request_sites(state, runtime, filled, due).items():
+        *earlier, last = after[module_of(id_)]
+        after[module_of(id_)] = (*earlier, replace(last, site_problem=problem, site_requested=now))
     after |= _departed_logs(before, after)
     if after != before:
         root.write(_OUTCOMES, json.dumps(codec.encode(_OutcomeLog(after)), sort_keys=True).encode(), 0o600)
+    problems = {id_: after[module_of(id_)][-1].site_problem for id_ in sorted(unserved)}
+    return [f"{id_}: its site has not served since it changed: {why}" for id_, why in problems.items() if why]
+
+
+def _is_site_due(config: _LoggedConfig, history: RunHistory, now: int) -> bool:
+    """Return whether to request a site again. Each request changes the log, so a full pull follows it."""
+    is_recent = config.site_requested <= now < config.site_requested + _SITE_RETRY_SECONDS
+    return not is_recent or now - history.stands.since < _WARM_UP_SECONDS
+
+
+def _request_sites(
+    state: StateStore, runtime: Runtime, filled: FilledDeclaration, ids: Collection[str]
+) -> dict[str, str]:
+    if not ids:
+        return {}
+    applied = state.applied().assignments
+    serving = [in_slots(filled.assignments[id_], applied[id_].slots) for id_ in ids if id_ in applied]
+    return sample_sites(runtime, serving)
 
 
 def _departed_logs(
@@ -119,7 +164,7 @@ def _departed_logs(
     names = [name for name, log in logs.items() if name not in present and log and not log[-1].disposable]
     names.sort(key=lambda name: (logs[name][-1].outcome.last, name))
     return {
-        name: tuple(_LoggedConfig("", replace(each.outcome, serving=None)) for each in logs[name])
+        name: tuple(_LoggedConfig("", replace(each.reported, serving=None)) for each in logs[name])
         for name in names[-_MAX_DEPARTED:]
     }
 
@@ -176,7 +221,13 @@ def _conditions_of(
 
 
 def _judge(
-    log: list[_LoggedConfig], history: RunHistory | None, failure: Reason | None, bundle: str, now: int
+    log: list[_LoggedConfig],
+    history: RunHistory | None,
+    failure: Reason | None,
+    bundle: str,
+    now: int,
+    *,
+    has_site: bool,
 ) -> None:
     """Record the newest configuration's `failure`, and the health of the running one, which may be older."""
     if failure:
@@ -186,6 +237,8 @@ def _judge(
     for index in reversed(range(len(log) - 1 if failure else len(log))):
         if log[index].digest == history.stands.digest:
             healthy = log[index].with_result(ConfigResult.HEALTHY, now)
+            if has_site and healthy.outcome.result is not log[index].outcome.result:
+                healthy = replace(healthy, site_problem="it has not been requested")
             log[index] = replace(healthy, is_stable=healthy.is_stable or history.worked == bundle)
             return
 

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Protocol
 
 from gitmesh.core.model.condition import Condition
-from gitmesh.core.model.declaration import copied_folder_of, in_consumer_folder
+from gitmesh.core.model.declaration import SiteSpec, copied_folder_of, in_consumer_folder
 from gitmesh.core.model.health import Health
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.partial_struct import PartialStruct
@@ -169,6 +169,9 @@ class Runtime(Protocol):
         The runtime itself restarts exited containers indefinitely; a pull does not restart a failed
         container.
         """
+
+    def site_problem(self, filled: FilledAssignment, site: SiteSpec) -> str:
+        """Request the front page once. Return why it does not work, or "". Calls run concurrently."""
 
     def restart_times(self, filled: FilledAssignment, container: str) -> tuple[int, ...]:
         """Return the Unix times of the container's latest restarts after it exited."""

@@ -15,13 +15,14 @@ from urllib.parse import urljoin
 from msgspec import Struct
 
 from gitmesh.core.model.declaration import ContainerSpec
-from gitmesh.core.model.health import Health, HealthState, HttpCheck, TcpCheck
+from gitmesh.core.model.health import Health, HealthState, HttpCheck, TcpCheck, is_site_broken
 
 PROBE_TIMEOUT_SECONDS = 5.0
 _MAX_HEAD_BYTES = 65536
 _DISCARD_SECONDS = 0.2
 _STATUS = re.compile(rb"HTTP/1\.[01] ([1-5][0-9]{2})(?: |\r|\n)")
 _LOCATION = re.compile(rb"^location:[ \t]*([!-~]+)", re.IGNORECASE | re.MULTILINE)
+_CONTENT_TYPE = re.compile(rb"^content-type:", re.IGNORECASE | re.MULTILINE)
 _END_OF_LINE, _END_OF_HEADERS = re.compile(rb"\n"), re.compile(rb"\n\r?\n")
 
 
@@ -30,6 +31,7 @@ class _PublicResponse(Struct, frozen=True):
 
     status: int
     target: str = ""
+    has_content: bool = False
 
 
 def listening_address(spec: ContainerSpec, port: int, container_address: str, node_address: str) -> str:
@@ -54,6 +56,21 @@ def probe(check: HttpCheck | TcpCheck, address: str, limit: float = PROBE_TIMEOU
     except OSError as error:
         return _unhealthy(f"port {check.port}: {error.strerror or 'the TLS connection failed'}")
     return Health(HealthState.HEALTHY)
+
+
+def probe_site(page: HttpCheck, address: str, *, has_health_path: bool) -> str:
+    """Request a front page as the edge does. Return why it does not work, or ""."""
+    try:
+        response = _visit(page, address, page.path, PROBE_TIMEOUT_SECONDS)
+    except TimeoutError:
+        return f"port {page.port} did not respond within {PROBE_TIMEOUT_SECONDS:g} s"
+    except OSError as error:
+        return f"port {page.port}: {error.strerror}"
+    except ValueError:
+        return f"port {page.port} did not return an HTTP response"
+    if is_site_broken(response.status, has_content=response.has_content, has_health_path=has_health_path):
+        return f"HTTP {response.status} at {page.path}"
+    return ""
 
 
 def _probe_http(check: HttpCheck, address: str, limit: float) -> Health:
@@ -101,7 +118,7 @@ def _visit(check: HttpCheck, address: str, path: str, limit: float) -> _PublicRe
         raise ValueError("not an HTTP response")
     status = int(found[1])
     if location is None or not 300 <= status < 400:
-        return _PublicResponse(status)
+        return _PublicResponse(status, has_content=bool(_CONTENT_TYPE.search(head)))
     target = urljoin(f"https://{check.host}{path}", location[1].decode())
     return _PublicResponse(status, target.partition("?")[0])
 

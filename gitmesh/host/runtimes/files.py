@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Mapping
 from gitmesh.core.model import codec
 from gitmesh.core.model import file_formats as formats
 from gitmesh.core.model.condition import Condition
-from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.declaration import Declaration, SiteSpec
 from gitmesh.core.model.health import NO_HEALTH_CHECK, Health, HealthState
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.restarts import Restart
@@ -172,6 +172,10 @@ class FilesRuntime:
             return NO_HEALTH_CHECK
         started = codec.decode(dict[str, dict[str, Health]], json.loads(report)).get(filled.id, {})
         return started.get(filled.containers[container].identity, Health(HealthState.STARTING))
+
+    def site_problem(self, filled: FilledAssignment, site: SiteSpec) -> str:
+        """Return no problem: there is no container to ask."""
+        return ""
 
     def restart_times(self, filled: FilledAssignment, container: str) -> tuple[int, ...]:
         """Return no restarts: no container runs."""

@@ -8,7 +8,7 @@ from threading import Lock
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.declaration import ContainerSpec, Declaration
+from gitmesh.core.model.declaration import ContainerSpec, Declaration, SiteSpec
 from gitmesh.core.model.health import (
     SETTLE_SECONDS,
     Health,
@@ -24,7 +24,7 @@ from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.port_probe import Address, Reply, probe_ports
 from gitmesh.host.runtimes import mounts
 from gitmesh.host.runtimes.container_cache import ContainerCache
-from gitmesh.host.runtimes.container_probe import listening_address, probe
+from gitmesh.host.runtimes.container_probe import listening_address, probe, probe_site
 from gitmesh.host.runtimes.init_job_runner import job_running_message
 from gitmesh.host.runtimes.installed_units import InstalledUnits
 from gitmesh.host.runtimes.last_run import last_run, last_run_seconds
@@ -102,6 +102,16 @@ class HealthProber:
             why = "the health check is failing" if instance.tried == HealthState.UNHEALTHY else ""
             return Health(HealthState(instance.tried), why)
         return health_from_uptime(uptime, restarts, health_timeout(spec))
+
+    def site_problem(self, filled: FilledAssignment, site: SiteSpec) -> str:
+        """Request the front page once. The next pull does not repeat that."""
+        with self._state_lock:
+            if (instance := self._containers.find_running(filled.id, site.container)) is None:
+                return "its container is not running"
+            address = self._probe_address(filled.containers[site.container].spec, site.port, instance)
+        checks = map(health_check_of, filled.spec.containers.values())
+        has_path = any(isinstance(each, HttpCheck) and each.path != "/" for each in checks)
+        return probe_site(HttpCheck(site.port, site.path, host=site.name), address, has_health_path=has_path)
 
     def blocked_ports(self, spec: ContainerSpec, instance: PodmanContainer) -> list[Address]:
         """Probe the container's published ports, and return those whose traffic does not reach it."""

@@ -14,7 +14,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Condition, Reason, Severity
-from gitmesh.core.model.declaration import Declaration, qualify_image
+from gitmesh.core.model.declaration import Declaration, SiteSpec, qualify_image
 from gitmesh.core.model.health import Health, HealthState
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Json
@@ -616,6 +616,10 @@ class PodmanRuntime:
     def health(self, filled: FilledAssignment, container: str) -> Health:
         """Run the module's health check once, then probe the container's published ports."""
         return self._prober.health(filled, container)
+
+    def site_problem(self, filled: FilledAssignment, site: SiteSpec) -> str:
+        """Request the front page at the container's own address."""
+        return self._prober.site_problem(filled, site)
 
     def restart_times(self, filled: FilledAssignment, container: str) -> tuple[int, ...]:
         """Return the times of the latest automatic restarts from the journal."""

@@ -11,7 +11,7 @@ import pytest
 from gitmesh import __version__
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs, select_nodes
-from gitmesh.core.model.declaration import ConsumerSpec, GuardSpec
+from gitmesh.core.model.declaration import ConsumerSpec, GuardSpec, SiteSpec
 from gitmesh.core.model.health_hosts import host_at_local_edge
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import Code
@@ -243,3 +243,22 @@ def test_older_formats_take_the_route_name_from_a_local_edge() -> None:
     for node, host in (("delphi", "local.example.org"), ("athens", "")):
         container = declared[node].assignments[f"app@{node}"].containers["main"]
         assert host_at_local_edge(declared[node], container) == host
+
+
+@pytest.mark.parametrize(
+    ("options", "scheme", "path"),
+    [
+        ({}, "http", "/"),
+        ({"path": "/app"}, "http", "/app/"),
+        ({"path": "/app", "strip-path": True}, "http", "/"),
+        ({}, "https", None),
+        ({}, "h2c", None),
+    ],
+)
+def test_every_copy_learns_its_plain_http_site(options, scheme, path):
+    files = {"modules/app/module.yaml": APP.replace("module: route,", f"module: route, scheme: {scheme},")}
+    declared = build_declarations(resolved(options, files, replicas=["sparta"]))
+    for node in ("athens", "sparta"):
+        site = declared[node].assignments[f"app@{node}"].site
+        assert site == (path and SiteSpec("main", 80, "app.example.org", path))
+    assert declared["sparta"].assignments["gate@sparta"].site is None

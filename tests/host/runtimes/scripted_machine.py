@@ -47,6 +47,7 @@ class ScriptedMachine:
         monkeypatch.setattr(podman_state, "has_name_server", lambda: False)
         monkeypatch.setattr("gitmesh.host.runtimes.podman.firewall_drops", lambda *_: ())
         monkeypatch.setattr(health_prober, "probe", self._probe)
+        monkeypatch.setattr(health_prober, "probe_site", lambda *_, **__: "")
         monkeypatch.setattr(
             traffic_switch, "has_inbound_connections", lambda _: self.slept < self._drained_at
         )

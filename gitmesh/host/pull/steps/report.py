@@ -127,9 +127,10 @@ def report_full_disk(node: LocalNode) -> None:
 
 def _record_outcomes(node: LocalNode, work: StepResults, result: PullResult) -> None:
     filled, approval = work.admitted.declaration, work.admitted.bundle.verified.approval.seq
+    summary, runtime = work.applied.summary, work.applied.runtime
     with suppress(OSError):  # a full disk must not prevent the report
-        record_outcomes(
-            node.root, filled, work.applied.summary, result.conditions, approval=approval, now=node.now
+        result.remarks += record_outcomes(
+            node.root, filled, summary, result.conditions, runtime, approval=approval, now=node.now
         )
 
 

@@ -1,0 +1,154 @@
+"""A configuration is reported healthy only once its site has answered a real request."""
+
+import json
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+from msgspec.structs import replace
+
+from gitmesh.app.status.mesh_status import collect_status
+from gitmesh.core.model.health import HttpCheck
+from gitmesh.host.pull.steps import apply
+from gitmesh.host.runtimes.container_probe import probe_site
+from gitmesh.host.runtimes.files import FilesRuntime
+from gitmesh.host.runtimes.health_prober import HealthProber
+from tests.cli.mesh_setup import gitmesh
+from tests.world import World
+
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+MODULE = """\
+module: web
+requires:
+  http: {host: port, listens: 80}
+  web: {module: route, upstream: '${http:address}'}
+containers:
+  web: {image: 'docker.io/library/web:1@sha256:%s', publish: [http], env: {VERSION: %s}}
+"""
+
+
+@pytest.fixture
+def site():
+    """Yield a local server that responds with `status` and `headers`, and lists its `requests`."""
+    state = SimpleNamespace(status=200, headers={}, requests=[])
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            state.requests.append((self.headers["Host"], self.path))
+            self.send_response_only(state.status)
+            for each in state.headers.items():
+                self.send_header(*each)
+            self.end_headers()
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        state.port, state.server = server.server_port, server
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        yield state
+        server.shutdown()
+
+
+@pytest.fixture
+def world(tmp_path, monkeypatch, site):
+    class LocalSiteRuntime(FilesRuntime):
+        def site_problem(self, filled, spec):
+            prober = HealthProber(Mock(), Mock(), Mock(), Mock())
+            prober._probe_address = lambda *_: "127.0.0.1"
+            return prober.site_problem(filled, replace(spec, port=site.port))
+
+    monkeypatch.setattr(apply, "create_runtime", lambda root, *_: LocalSiteRuntime(root))
+    made = World.begin(tmp_path)
+    monkeypatch.setattr("time.time", lambda: made.now)
+    made.write("assignments/athens/web.yaml", "values: {web.name: web.example.org}\n")
+    return made
+
+
+def release(world, version):
+    world.write("modules/web/module.yaml", MODULE % ("a" * 64, version))
+    commit = world.commit_push()
+    assert world.deploy().refusals == ()
+    world.pull("athens", world.pass_time(60))
+    return commit
+
+
+def athens(world):
+    return next(each for each in collect_status(world.mesh).nodes if each.node == "athens")
+
+
+def results(world):
+    return [each.result for each in athens(world).outcomes["web@athens"]]
+
+
+def run(world, *words):
+    return json.loads(gitmesh(*words, "--repo", str(world.mesh), "--format", "json").stdout)
+
+
+def test_rollback_skips_configurations_that_never_served(world, site):
+    served = release(world, "good")
+    site.status = 502
+    release(world, "broken")
+    release(world, "still-broken")
+
+    assert results(world) == ["healthy", "unknown", "unknown"]
+    assert [each["outcome"] for each in run(world, "history", "web")["history"]].count("healthy") == 1
+    node = athens(world)
+    assert any("HTTP 502" in each for each in node.remarks["web@athens"])
+    assert not [each for each in node.conditions if each.subject == "web@athens"]
+    assert run(world, "rollback", "web", "--yes")["rollback"]["to"] == served
+
+
+def test_requests_are_bounded_and_end_with_the_first_success(world, site):
+    def requests_after(seconds):
+        site.requests.clear()
+        world.pull("athens", world.pass_time(seconds))
+        return site.requests
+
+    site.status = 502
+    release(world, "slow")
+    assert requests_after(60) == [("web.example.org", "/")]
+    assert requests_after(600) == []
+    site.status = 200
+    assert len(requests_after(3600)) == 1
+    assert results(world) == ["healthy"]
+    assert not any("HTTP 502" in each for each in athens(world).remarks.get("web@athens", ()))
+    assert requests_after(3600) == []
+
+
+def test_an_upgrade_keeps_earlier_outcomes(world, site):
+    site.status = 502
+    world.edit("mesh.yaml", ["gitmesh"], "0.5.0")
+    release(world, "old")
+    world.edit("mesh.yaml", ["gitmesh"], "0.6.0")
+    release(world, "old")
+    world.edit("assignments/sparta/postgres.yaml", ["values", "env.A"], "1")
+    release(world, "old")
+    assert (results(world), site.requests) == (["healthy"], [])
+    release(world, "new")
+    assert results(world) == ["healthy", "unknown"]
+
+
+@pytest.mark.parametrize(
+    ("status", "headers", "has_health_path", "serves"),
+    [
+        (302, {"Location": "/login"}, False, True),
+        (404, {}, False, True),
+        (500, {}, False, False),
+        (500, {}, True, True),
+        (501, {}, False, True),
+        (502, {}, True, False),
+        (503, {}, True, False),
+        (503, {"Content-Type": "text/html"}, False, True),
+        (504, {}, True, False),
+    ],
+)
+def test_which_responses_count_as_served(site, status, headers, has_health_path, serves):
+    site.status, site.headers = status, headers
+    page = HttpCheck(site.port, "/", host="web.example.org")
+    assert (probe_site(page, "127.0.0.1", has_health_path=has_health_path) == "") is serves
+
+
+def test_a_closed_port_has_not_served(site):
+    site.server.shutdown()
+    site.server.server_close()
+    assert probe_site(HttpCheck(site.port, "/", host="web.example.org"), "127.0.0.1", has_health_path=True)
