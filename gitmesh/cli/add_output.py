@@ -16,7 +16,7 @@ from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.prompts import read_secret_input
 from gitmesh.core.plan.mesh_plan import MeshPlan
-from gitmesh.report.plans.plan import as_summary
+from gitmesh.report.plans.plan import as_review
 from gitmesh.report.screen import PIPE
 from gitmesh.text.safe import safe
 from gitmesh.trust.secret import Secret
@@ -58,10 +58,10 @@ class TerminalAddListener(Struct, frozen=True):
         if change_options().plans_later:
             return True
         if plan is not None:
-            self._print(as_summary(plan))
-        self._print(f"to commit: {', '.join(sorted(paths))}")
+            self._print(as_review(plan) + "\n")
+        self._print(f"to push: {', '.join(sorted(paths))}")
         if excluded:
-            self._print(f"other changes, which will not be committed: {', '.join(sorted(excluded))}")
+            self._print(f"other changes, which stay uncommitted: {', '.join(sorted(excluded))}")
         if not (self.yes or self.interactive):
             raise UsageError(
                 "cannot ask for confirmation, so nothing was written\npass --yes to commit and push"

@@ -80,6 +80,12 @@ def _wait_option(text: str, default: int | None, minimum: int) -> Callable[[Comm
     )
 
 
+def _choose_sync(context: click.Context, _: click.Parameter, given: tuple[bool, ...]) -> bool | None:
+    if len(set(given)) > 1 and not context.resilient_parsing:
+        context.fail("pass either --sync or --no-sync, not both")
+    return given[0] if given else None
+
+
 def _declare(
     run: Callable[[Command, dict[str, Any]], None],
     command: Command,
@@ -88,11 +94,11 @@ def _declare(
 ) -> Command:
     """Declare the options, hiding those without help. `command` receives those that are its parameters."""
 
-    def flag(name: str, *spellings: str, default: bool | None = False) -> Callable[[Command], Command]:
+    def flag(name: str, *spellings: str, **more: Any) -> Callable[[Command], Command]:
         text = helps[name]
-        return click.option(*spellings, name, is_flag=True, default=default, help=text, hidden=not text)
+        return click.option(*spellings, name, is_flag=True, help=text, hidden=not text, **more)
 
-    @flag("sync", "--sync/--no-sync", default=None)
+    @flag("sync", "--sync/--no-sync", multiple=True, callback=_choose_sync)
     @flag("pr", "--pr")
     @flag("dry_run", "--dry-run")
     @flag("yes", "--yes", "-y")

@@ -10,7 +10,7 @@ from gitmesh.core.model.record import EMPTY
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
-from gitmesh.report.plans.plan import as_json, as_summary, as_text, as_tree, outline
+from gitmesh.report.plans.plan import as_json, as_review, as_text, as_tree, outline
 from gitmesh.report.plans.plan_markdown import as_markdown
 from tests.core.plan.edited_mesh import APP, ASSIGNMENT, MESH, merged, plan_between, resolved
 
@@ -55,7 +55,7 @@ def file(text, path="/etc/app"):
 
 
 def every_format(plan):
-    texts = as_text(plan, ""), as_tree(plan, "", 2000), as_markdown(plan, ""), as_summary(plan)
+    texts = as_text(plan, ""), as_tree(plan, "", 2000), as_markdown(plan, ""), as_review(plan)
     return "\n".join([*texts, json.dumps(as_json(plan, None, None, ""))])
 
 

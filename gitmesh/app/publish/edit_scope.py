@@ -14,7 +14,7 @@ from gitmesh.app.publish.commit_check import check_files
 from gitmesh.app.publish.last_edit import uncommitted_edit
 from gitmesh.app.publish.publisher import MeshChange, as_edit, files_on_disk, publish
 from gitmesh.app.publish.pull_requests import PushedBranch
-from gitmesh.app.publish.titles import describe_files, describe_new_images
+from gitmesh.app.publish.titles import describe_edits, describe_new_images
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.ids import module_of
@@ -93,7 +93,7 @@ def _describe_edits(clone: OperatorClone, paths: Collection[str]) -> str:
     """Return the subject for manual or combined edits, with the tags of any new images."""
     before = open_mesh(clone.folder, "HEAD")
     images = describe_new_images(before.mesh, before.with_files(files_on_disk(clone.folder, paths)).mesh)
-    return f"Update {describe_files(paths)}" + (f" ({images})" if images else "")
+    return describe_edits(clone.folder, paths) + (f" ({images})" if images else "")
 
 
 def affected_services(clone: OperatorClone, paths: Collection[str]) -> list[str]:

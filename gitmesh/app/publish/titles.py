@@ -1,13 +1,17 @@
-"""Describe a change in a commit subject."""
+"""Describe a change in a commit subject or in the status."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from pathlib import Path
 
+from gitmesh.app.workspace.local_git import committed_bytes
 from gitmesh.core.model.image_overrides import effective_pins
-from gitmesh.core.model.mesh import Assignment, Mesh
+from gitmesh.core.model.mesh import REVOKED_STATES, Assignment, Json, Mesh
+from gitmesh.repo.yaml.document import read
 
 _NAMED_ITEMS = 3
+_VERBS = ("revoke", "purge", "remove", "stop", "add", "resume", "rotate", "change")
 
 
 def describe_new_images(before: Mesh, after: Mesh) -> str:
@@ -35,6 +39,60 @@ def describe_files(paths: Iterable[str]) -> str:
             case _:
                 names.append(path)
     return abbreviate(list(dict.fromkeys(names)))
+
+
+def describe_edits(folder: Path, paths: Iterable[str]) -> str:
+    """Return a subject for the uncommitted edits of `paths`, starting with the hardest to undo."""
+    items, previous = [], ""
+    for verb, subject in sorted(name_edits(folder, "HEAD", paths), key=lambda each: _VERBS.index(each[0])):
+        items.append(subject if verb == previous else f"{'update' if verb == 'change' else verb} {subject}")
+        previous = verb
+    text = abbreviate(items)
+    return text[:1].upper() + text[1:]
+
+
+def name_edits(folder: Path, base: str, paths: Iterable[str]) -> list[tuple[str, str]]:
+    """Return the verb and the object of each edit that the working tree's `paths` have since `base`."""
+    return list(dict.fromkeys(_name_edit(folder, base, path) for path in sorted(paths)))
+
+
+def _name_edit(folder: Path, base: str, path: str) -> tuple[str, str]:
+    match path.removesuffix(".yaml").split("/"):
+        case ["assignments", node, name]:
+            return _verb(folder, base, path), f"{name}@{node}"
+        case ["spreads", name]:
+            return _verb(folder, base, path), name
+        case ["nodes", name]:
+            return _verb(folder, base, path), f"the node {name}"
+        case ["handed", name]:
+            return _verb(folder, base, path), f"the secret {name}"
+        case ["modules", name, *_]:
+            return _verb(folder, base, f"modules/{name}/module.yaml"), f"the module {name}"
+        case ["catalogue", name, *_]:
+            return "change", f"the catalogue {name}"
+        case ["rotations"] | ["rotations.d", _]:
+            return "rotate", "secrets"
+        case ["purges"] | ["purges.d", _]:
+            return "purge", "data"
+        case _:
+            return "change", path
+
+
+def _verb(folder: Path, base: str, path: str) -> str:
+    file = folder / path
+    old, new = committed_bytes(folder, base, f"./{path}"), file.read_bytes() if file.is_file() else None
+    if (old is None) != (new is None):
+        return "add" if old is None else "remove"
+    before, after = (_top_level(each) for each in (old, new))
+    if bool(before.get("stopped")) != bool(after.get("stopped")):
+        return "stop" if after.get("stopped") else "resume"
+    is_revoked = after.get("state") in REVOKED_STATES and before.get("state") not in REVOKED_STATES
+    return "revoke" if is_revoked else "change"
+
+
+def _top_level(blob: bytes | None) -> dict[str, Json]:
+    document, _ = read("", blob or b"")
+    return document if isinstance(document, dict) else {}
 
 
 def abbreviate(items: Sequence[str]) -> str:

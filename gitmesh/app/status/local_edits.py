@@ -9,11 +9,9 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.workspace.checkout import find_mesh_folder, open_mesh, open_settings
-from gitmesh.app.workspace.local_git import committed_bytes, git_output
-from gitmesh.core.model.mesh import REVOKED_STATES, Json
+from gitmesh.app.workspace.local_git import git_output
 from gitmesh.repo.git.path_grammar import PathMeaning, Shape, classify_path
 from gitmesh.repo.git.tree import unadded_files
-from gitmesh.repo.yaml.document import read
 
 
 class LocalEdits(Struct, frozen=True):
@@ -39,8 +37,10 @@ def find_local_edits(repo: Path | None, deployed: str) -> LocalEdits | None:
     paths |= _new_files(folder)
     if not paths:
         return None
-    edits = dict.fromkeys(_describe(folder, base, path) for path in sorted(paths))
-    return LocalEdits(list(edits), sorted(paths), commits, _publish_command(folder, repo))
+    from gitmesh.app.publish.titles import name_edits  # imported late, because most clones have no edits
+
+    edits = [f"{verb} {subject}" for verb, subject in name_edits(folder, base, paths)]
+    return LocalEdits(edits, sorted(paths), commits, _publish_command(folder, repo))
 
 
 def _changed_files(folder: Path, base: str) -> set[str]:
@@ -65,45 +65,6 @@ def _meaning(path: str) -> object:
     parents = ("/".join(parts[:depth]) for depth in range(1, len(parts)))
     is_reached = all(classify_path(each, Shape.FOLDER) is PathMeaning.FOLDER for each in parents)
     return classify_path(path, Shape.FILE) if is_reached else PathMeaning.IGNORED
-
-
-def _describe(folder: Path, base: str, path: str) -> str:
-    match path.removesuffix(".yaml").split("/"):
-        case ["assignments", node, name]:
-            return f"{_verb(folder, base, path)} {name}@{node}"
-        case ["spreads", name]:
-            return f"{_verb(folder, base, path)} {name}"
-        case ["nodes", name]:
-            return f"{_verb(folder, base, path)} the node {name}"
-        case ["handed", name]:
-            return f"{_verb(folder, base, path)} the secret {name}"
-        case ["modules", name, *_]:
-            return f"{_verb(folder, base, f'modules/{name}/module.yaml')} the module {name}"
-        case ["catalogue", name, *_]:
-            return f"change the catalogue {name}"
-        case ["rotations"] | ["rotations.d", _]:
-            return "rotate secrets"
-        case ["purges"] | ["purges.d", _]:
-            return "purge data"
-        case _:
-            return f"change {path}"
-
-
-def _verb(folder: Path, base: str, path: str) -> str:
-    file = folder / path
-    old, new = committed_bytes(folder, base, f"./{path}"), file.read_bytes() if file.is_file() else None
-    if (old is None) != (new is None):
-        return "add" if old is None else "remove"
-    before, after = (_top_level(each) for each in (old, new))
-    if bool(before.get("stopped")) != bool(after.get("stopped")):
-        return "stop" if after.get("stopped") else "resume"
-    is_revoked = after.get("state") in REVOKED_STATES and before.get("state") not in REVOKED_STATES
-    return "revoke" if is_revoked else "change"
-
-
-def _top_level(blob: bytes | None) -> dict[str, Json]:
-    document, _ = read("", blob or b"")
-    return document if isinstance(document, dict) else {}
 
 
 def _publish_command(folder: Path, repo: Path | None) -> str:

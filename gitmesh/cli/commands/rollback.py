@@ -82,7 +82,7 @@ def rollback(service: str, *, to: str | None, repo: Path | None, form: str) -> N
 def _print_plan(planned: Rollback, checkout: Checkout) -> None:
     from gitmesh.app.edits.rollback import describe_config
     from gitmesh.cli.output.refusals import print_warnings
-    from gitmesh.report.plans.plan import as_text
+    from gitmesh.report.plans.plan import as_review
 
     change, describe = planned.change, partial(describe_config, checkout, planned.service)
     for each in planned.skipped:
@@ -91,7 +91,7 @@ def _print_plan(planned: Rollback, checkout: Checkout) -> None:
         click.echo(safe(f"skipping {describe(commit)}, which is not known to have served"))
     click.echo(safe(f"{planned.service} returns to its configuration at {describe(planned.commit)}"))
     if not change_options().plans_later:
-        click.echo(as_text(change.plan, "", verbose=False))
+        click.echo(as_review(change.plan) + "\n")
     if planned.is_serving_previous:
         click.echo(f"{planned.service} serves a previous version now, and restarts if that is another one")
     if change.warnings and not change_options().plans_later:

@@ -118,7 +118,7 @@ def _print_files(title: str, paths: set[str]) -> None:
 
 def print_plan(planned: ChangePlan) -> None:
     """Print a change's refusals, or else its new warnings, risks and steps."""
-    from gitmesh.report.plans.plan import as_text
+    from gitmesh.report.plans.plan import as_review
 
     after, refusals = planned.checked.checkout, planned.checked.refusals
     if refusals:
@@ -126,9 +126,7 @@ def print_plan(planned: ChangePlan) -> None:
     elif planned.plan is None:
         click.echo("there is no plan, because the mesh was refused before this change")
     else:
-        click.echo(
-            f"\n{as_text(planned.plan, after.record_note(), verbose=False, warnings=planned.warnings)}"
-        )
+        click.echo(f"\n{as_review(planned.plan, after.record_note(), planned.warnings)}\n")
 
 
 @contextmanager

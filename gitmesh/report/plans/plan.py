@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from io import StringIO
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from gitmesh.assess.stages import stage_lines, stages_json
 from gitmesh.core.model.ids import module_of, node_of, renamed_id
@@ -54,11 +54,16 @@ _ROLLOUT_WARNINGS = {
 _NO_CHANGES = (OutlineItem("nothing changes"),)
 
 
-def outline(plan: MeshPlan, *, verbose: bool = True, free_text: bool = True) -> tuple[OutlineItem, ...]:
-    """Return the risks, the changed values and the steps. Unless `verbose`, repeats are summarised."""
+def outline(
+    plan: MeshPlan, *, verbose: bool = True, free_text: bool = True, traces: bool = True
+) -> tuple[OutlineItem, ...]:
+    """Return the risks, the changed values and the steps. Unless `verbose`, repeats are summarised.
+
+    `traces` are the files that cause each step, and the changes to the record. They need no decision.
+    """
     values = ValueFilter.of(plan, free_text=free_text)
     risks = _section("risks", map(OutlineItem, _risk_lines(plan, values, verbose=verbose)))
-    return (*risks, *_details(plan, values, verbose=verbose)) or _NO_CHANGES
+    return (*risks, *_details(plan, values, verbose=verbose, traces=traces)) or _NO_CHANGES
 
 
 def _risk_lines(plan: MeshPlan, values: ValueFilter, *, verbose: bool) -> Iterator[str]:
@@ -68,18 +73,21 @@ def _risk_lines(plan: MeshPlan, values: ValueFilter, *, verbose: bool) -> Iterat
         yield f"{category}: {sentence}"
 
 
-def _details(plan: MeshPlan, values: ValueFilter, *, verbose: bool) -> tuple[OutlineItem, ...]:
+def _details(
+    plan: MeshPlan, values: ValueFilter, *, verbose: bool, traces: bool = True
+) -> tuple[OutlineItem, ...]:
     summaries = summarise_plan(plan, verbose=verbose)
     changes = _section("changes", (summary_item(plan, each, values, verbose=verbose) for each in summaries))
     changes += _section("warnings", _unchanged_digest_items(plan))
+    sections = _mesh_sections(plan if traces else replace(plan, causes=(), dropped=(), tentative=()))
     if verbose or len(plan.nodes) <= MANY_NODES:
         nodes = fold_across_nodes([OutlineItem(node, tuple(_node_items(plan, node))) for node in plan.nodes])
-        rest = (OutlineItem(each.line, fold_items(each.below)) for each in _mesh_sections(plan))
+        rest = (OutlineItem(each.line, fold_items(each.below)) for each in sections)
         return (*changes, *nodes, *rest)
     return (
         *changes,
         *_items_by_cause(plan),
-        *(OutlineItem(each.line, _examples(each.below)) for each in _mesh_sections(plan)),
+        *(OutlineItem(each.line, _examples(each.below)) for each in sections),
         OutlineItem(f"{heading(plan)}; `gitmesh plan --verbose` lists every step"),
     )
 
@@ -224,6 +232,12 @@ def as_text(plan: MeshPlan, record: str, *, verbose: bool = True, warnings: Iter
     return "\n".join(_lines_with_record([*warned, *outline(plan, verbose=verbose)], record)) + "\n"
 
 
+def as_review(plan: MeshPlan, record: str = "", warnings: Iterable[Refusal] = ()) -> str:
+    """Render the plan that a command shows for its own change, without `traces`."""
+    warned = _section("new warnings", map(OutlineItem, warning_lines(plan, warnings)))
+    return "\n".join(_lines_with_record([*warned, *outline(plan, verbose=False, traces=False)], record))
+
+
 def warning_lines(plan: MeshPlan, warnings: Iterable[Refusal], quote: Quote = str) -> Iterator[str]:
     """Yield a line for each warning. Alike warnings share one."""
     subjects: dict[tuple[str, str], list[str]] = {}
@@ -243,40 +257,6 @@ def detail_lines(plan: MeshPlan, record: str, *, verbose: bool) -> list[str]:
 def _lines_with_record(items: Iterable[OutlineItem], record: str) -> list[str]:
     lines = [line for each in items for line in _indented_lines(each, 0)]
     return [*lines, f"record: {safe(record)}"] if record else lines
-
-
-def as_summary(plan: MeshPlan) -> str:
-    """Render a short plan for an addition, without the steps that every new assignment has."""
-    lines = list(_risk_lines(plan, ValueFilter.of(plan), verbose=False))
-    for each in (each for planned in plan.nodes.values() for each in planned):
-        details = (
-            _SUMMARY_TEMPLATES[step.verb].format(step.subject, why=", ".join(step.why))
-            if step.verb in _SUMMARY_TEMPLATES
-            else _describe_step(step)
-            for step in each.steps
-            if step.verb not in (Verb.WAIT, Verb.CHANGE_ORDER, Verb.LEARN_HOST)
-            if each.change != "new" or step.verb not in _ROUTINE_VERBS
-        )
-        lines += [f"{each.assignment}: {each.change}", *(f"  {line}" for line in details)]
-    lines += (f"every node: {_describe_step(each)}" for each in plan.everywhere)
-    lines += (f"data: {_describe_step(each)}" for each in plan.kept if each.verb is not Verb.BEGIN_EMPTY)
-    return "\n".join(["the plan:", *(f"  {safe(each)}" for each in lines or ["nothing changes"])])
-
-
-_ROUTINE_VERBS = (Verb.MAKE_SECRET, Verb.PULL_IMAGE, Verb.ADD_JOB)
-_SUMMARY_TEMPLATES = {
-    Verb.MAKE_DIRECTORY: "stores data in {why}",
-    Verb.GUARD_PORT: "closes {} to other containers",
-    Verb.OPEN_PATH: "may connect to {}",
-    Verb.OPEN_PORT: "opens port {} ({why})",
-    Verb.START: "starts {}",
-    Verb.SERVE: "serves {}",
-    Verb.ENSURE_LOGIN: "creates or updates the login of {}",
-    Verb.MAKE_SECRET: "generates the secret {}",
-    Verb.TAKE_SECRET: "uses your secret {}",
-    Verb.RECREATE: "restarts {} with new settings",
-    Verb.CHANGE_JOB: "updates the job {}",
-}
 
 
 def _indented_lines(branch: OutlineItem, depth: int) -> Iterator[str]:

@@ -59,7 +59,7 @@ def as_summary(update: VendorResult) -> str:
     """Render the heading, the changed files and a short plan."""
     lines = [safe(heading(update)), *(safe(f"  {action} {path}") for path, action in update.changes)]
     if update.planned is not None:
-        lines.append(plan.as_summary(update.planned))
+        lines.append(plan.as_review(update.planned))
     return "\n".join([*lines, "for the diff and the full plan, pass --verbose", ""])
 
 

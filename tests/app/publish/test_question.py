@@ -2,6 +2,7 @@
 
 import pytest
 
+from gitmesh.app.publish.titles import describe_edits
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.output.given_options import ChangeOptions
 from gitmesh.core.model.format_versions import V0_6
@@ -51,6 +52,7 @@ def test_the_answer_deploys_proposes_or_keeps_the_edit(asked):
     assert (pushed(asked), uncommitted(asked)) == ([], [])
     assert git(asked.world.bare, "branch", "--list", "set-notes-*")
     assert run(asked, SET, "y") == 1 and "(not set) → b" in asked.output
+    assert "because of" not in asked.output
     assert (pushed(asked), uncommitted(asked)) == ([ASSIGNMENT], [])
 
 
@@ -79,6 +81,13 @@ def test_a_forgotten_removal_is_not_deployed_unseen(asked):
     assert (pushed(asked), uncommitted(asked)) == ([ASSIGNMENT], [SHOP])
     assert run(asked, "sync --commit", "n", code=1) == 1 and "risks\n" in asked.output
     assert (pushed(asked), uncommitted(asked)) == ([ASSIGNMENT], [SHOP])
+
+
+def test_a_combined_commit_names_its_removal_and_revocation_first(attempt):
+    for line in (SET, "remove shop --yes", "node revoke sparta"):
+        run(attempt, line)
+    subject = describe_edits(attempt.world.mesh, uncommitted(attempt))
+    assert subject.startswith("Revoke the node sparta, remove shop@"), subject
 
 
 def test_a_refused_edit_is_offered_with_the_edit_that_completes_it(asked):

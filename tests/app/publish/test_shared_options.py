@@ -200,6 +200,7 @@ def check_dry_runs(attempt, commands):
         *("sync --dry-run", "sync --pr", "restore notes dump.sql --dry-run", "reveal a.b --now --dry-run"),
         *("node resume --dry-run", "node pause --reason r --until 2099-01-01 --no-sync"),
         "recover URL HOST --key k --recovery-key r --dry-run",
+        *("set notes a=b --sync --no-sync", "stop notes --no-sync --sync"),
     ],
 )
 def test_an_option_that_cannot_be_honoured_is_refused_first(line, tmp_path, monkeypatch):

@@ -150,13 +150,10 @@ def test_prints_address_user_and_password_once(mesh: World, monkeypatch: pytest.
         "assignments/delphi/notes.yaml",
         "modules/notes/module.yaml",
     ]
-    assert git(mesh.mesh, "status", "--short") == "M  mesh.yaml" and "not be committed: mesh.yaml" in output
+    assert git(mesh.mesh, "status", "--short") == "M  mesh.yaml" and "stay uncommitted: mesh.yaml" in output
     assert "main is" in done.stderr and "main is" not in output
-    assert (
-        "  notes@delphi: new\n    opens port" in output
-        and "make-secret" not in output
-        and "record" not in output
-    )
+    assert "  notes@delphi: new\n" in output and "open-port" in output
+    assert not any(each in output for each in ("record", "because of", "tentative"))
     *_, address, user, password = (each.split() for each in output.splitlines())
     assert (address, user) == (["address", "https://notes.example.org"], ["user", "admin"])
     given = [
@@ -211,7 +208,7 @@ def test_prompts_for_node_and_value_and_can_be_declined(mesh: World, monkeypatch
     done = CliRunner().invoke(cli, ["add", "notes", "--repo", str(mesh.mesh)], input="sparta\nOurs\nn\n")
     assert (
         "A heading.\nValue of `title`" in done.stdout
-        and "to commit: assignments/sparta/notes.yaml" in done.stdout
+        and "to push: assignments/sparta/notes.yaml" in done.stdout
     )
     assert done.exit_code == 1 and git(mesh.mesh, "status", "--short") == "?? modules/notes/"
 
