@@ -23,6 +23,7 @@ from gitmesh.app.remote.access import HERE, Route
 from gitmesh.app.remote.ssh import NO_PROMPTS, gitmesh_words, run_as_root
 from gitmesh.assess.expectation import ExpectedSite, SiteAnswer, SiteProbe
 from gitmesh.core.model.behind_proxy import EDGE_SEAT, PROBE_HEADER, PROBE_OK
+from gitmesh.core.model.health import is_site_broken
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.replicas import assignment_nodes
@@ -37,7 +38,6 @@ _TIMEOUT_SECONDS = 10
 _RESPONSE_SECONDS = 70
 """The edge holds a request for a minute before it admits that the service is down."""
 _PARALLEL_REQUESTS = 32
-_GATEWAY_ERRORS = (HTTPStatus.BAD_GATEWAY, HTTPStatus.GATEWAY_TIMEOUT)
 
 
 class Site(Struct, frozen=True):
@@ -124,7 +124,9 @@ class Site(Struct, frozen=True):
         is_error = code >= HTTPStatus.INTERNAL_SERVER_ERROR and code != HTTPStatus.NOT_IMPLEMENTED
         answered = f"{self.url} responds with HTTP {code}"
         if mark == PROBE_OK:
-            answer = SiteAnswer.UNAVAILABLE if self._may_intend(response) else SiteAnswer.ERROR
+            has_content = "Content-Type" in response.headers
+            is_broken = is_site_broken(code, has_content=has_content, has_health_path=self.has_health_path)
+            answer = SiteAnswer.ERROR if is_broken else SiteAnswer.UNAVAILABLE
             return SiteProbe(answer, answered) if is_error else SiteProbe()
         if mark is not None:
             return SiteProbe(SiteAnswer.REJECTED, f"{self.url} reaches Caddy, which responds: {mark}")
@@ -132,12 +134,6 @@ class Site(Struct, frozen=True):
             return self._unreached(f"{answered}, but not from the service")
         answer = SiteAnswer.UNREACHED if is_error else SiteAnswer.ANONYMOUS
         return SiteProbe(answer, f"{answered}, but nothing shows that {self.edge} sent it")
-
-    def _may_intend(self, response: http.client.HTTPResponse) -> bool:
-        """Return whether an error is the service's own, and is no proof that the service is broken."""
-        if response.status == HTTPStatus.SERVICE_UNAVAILABLE:
-            return "Content-Type" in response.headers  # Caddy's own, for "no copy is up", has no content
-        return self.has_health_path and response.status not in _GATEWAY_ERRORS
 
     def _ipv6_hint(self) -> str:
         """Return advice if the name has only an AAAA record, which a node or this computer may not use."""
