@@ -225,7 +225,7 @@ def _with_review(plan: MeshPlan, before: DeclaredPart, after: DeclaredPart) -> M
         data_risks(chain(*plan.nodes.values()), plan.kept, added),
         final_point_risks(old, new),
         trusted_dump_risks(old, new),
-        version_risks(new.mesh, plan.values),
+        version_risks(plan.values),
         of_services,
         shared_data_risks(new, of_services),
         provider_risks(new, plan.availability),

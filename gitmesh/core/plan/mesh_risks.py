@@ -7,11 +7,10 @@ from itertools import product
 
 from msgspec.structs import astuple
 
-from gitmesh.core.data.requirements import stateful_requirements
 from gitmesh.core.model.format_versions import FIRST_RELEASE, is_strict
-from gitmesh.core.model.ids import assignment_of, module_of, node_of, renamed_id
+from gitmesh.core.model.ids import assignment_of, node_of, renamed_id
 from gitmesh.core.model.isolation import Isolation
-from gitmesh.core.model.mesh import Mesh, Module, Node, RotationMode
+from gitmesh.core.model.mesh import Mesh, Node, RotationMode
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.transfer import Storage
@@ -72,16 +71,11 @@ def final_point_risks(old: Resolution, new: Resolution) -> Iterator[PlanRisk]:
         yield PlanRisk(RiskKind.FINAL_POINT_BLOCKED, id_, server)
 
 
-def version_risks(mesh: Mesh, values: Iterable[ValueChange]) -> Iterator[PlanRisk]:
+def version_risks(values: Iterable[ValueChange]) -> Iterator[PlanRisk]:
     for each in values:
-        if (each.downgrade or each.major) and _may_have_data(mesh, mesh.modules[module_of(each.module)]):
+        if each.downgrade or each.major:
             kind = RiskKind.DOWNGRADE if each.downgrade else RiskKind.MAJOR_VERSION
             yield PlanRisk(kind, each.module, f"{each.old} → {each.new}")
-
-
-def _may_have_data(mesh: Mesh, module: Module) -> bool:
-    has_mounts = any(each.mounts for each in module.containers.values())
-    return has_mounts or bool(stateful_requirements(module, mesh.contracts))
 
 
 def provider_risks(new: Resolution, availability: Mapping[str, Forecast]) -> Iterator[PlanRisk]:

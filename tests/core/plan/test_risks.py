@@ -148,17 +148,6 @@ def test_plan_has_exactly_the_expected_risks(case):
         assert particular in (risk["subject"], risk["detail"]) and particular in risk["message"]
 
 
-@pytest.mark.parametrize("tag", ["0.9", "2.0"])
-def test_another_version_risks_no_data_if_there_is_none(tag):
-    def web(version):
-        image = f"docker.io/library/web:{version}@sha256:{version[0] * 64}"
-        module = {"module": "web", "containers": {"web": {"image": image}}}
-        return {"modules/web/module.yaml": module, "assignments/athens/web.yaml": {}}
-
-    plan = plan_between(web("1.0"), web(tag))
-    assert [each.major for each in plan.values] == [True] and not plan.risks
-
-
 def test_new_service_has_its_privileges_url_and_values():
     complete = merged(merged(MESH, ROUTED), container(privileged=True))
     old = resolved(merged(complete, {ASSIGNMENT: None}), EMPTY)
