@@ -54,6 +54,7 @@ def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
                 "limits.memory",
                 "limits.nofile",
                 "outbound",
+                "replicas",
                 "spare.connections",
                 "title",
                 "web.name",

@@ -237,9 +237,11 @@ def find_enclosing_mesh() -> Path | None:
 
 def remembered_meshes(application: Path, service: str = ".+") -> list[Path]:
     """Return the existing mesh clones to which the clone around `application` has released the service."""
-    listed = query_git(
-        application, "config", "--local", "--null", "--get-regexp", rf"^gitmesh\.{service}\.repo$"
-    )
+    key = rf"^gitmesh\.{service}\.repo$"
+    try:
+        listed = query_git(application, "config", "--local", "--null", "--get-regexp", key)
+    except FileNotFoundError:  # `doctor` must be able to report that git is missing
+        return []
     folders = {Path(each.partition("\n")[2]) for each in os.fsdecode(listed.stdout).split("\0")[:-1]}
     return sorted(each for each in folders if (each / "mesh.yaml").is_file())
 

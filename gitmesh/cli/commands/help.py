@@ -32,7 +32,7 @@ def _complete(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[s
             command = command.get_command(root, name) if isinstance(command, click.Group) else None
         words = []
         if isinstance(command, click.Group):
-            words = [each.value for each in command.shell_complete(root, "")]
+            words = [each.value for each in command.shell_complete(click.Context(command), "")]
         words += [] if typed else [_LIST, *topics()]
     return [each for each in words if each.startswith(incomplete)]
 
