@@ -7,7 +7,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.hashes import SHA256
 
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from gitmesh.report.plans.plan import as_json, as_summary
+from gitmesh.report.plans.plan import as_json, as_review
 from tests.core.replicated import SHOP, accepted, shop_file
 from tests.core.resolve.test_hosted_servers import AUTHORITY, PROVIDER, hosted_mesh
 from tests.host.hosted_postgres import issue
@@ -57,7 +57,7 @@ def test_addition_names_the_server():
     after = hosted_mesh()
     before = dict(after)
     del before[SHOP], before["assignments/delphi/postgres-external.yaml"]
-    summary = as_summary(planned(before, after))
+    summary = as_review(planned(before, after))
     assert all(each in summary for each in ("db.example.org:5432", "admin", "verify-full"))
 
 
