@@ -69,11 +69,11 @@ class CommandRunner(Protocol):
 
 
 class RemoteRegistries(dict[str, Registry]):
-    """A mesh's registry settings, for queries with the skopeo of the machine that `run` reaches."""
+    """A mesh's registry settings, for queries with the skopeo of the `node` that `run` reaches."""
 
-    def __init__(self, registries: Mapping[str, Registry], run: CommandRunner) -> None:
+    def __init__(self, registries: Mapping[str, Registry], node: str, run: CommandRunner) -> None:
         super().__init__(registries)
-        self.run = run
+        self.node, self.run = node, run
 
 
 class RemoteImage(PartialStruct, frozen=True):
@@ -231,7 +231,7 @@ def _query_registry(
 ) -> bytes:
     """Return skopeo's output for `image`, using any mirror and, if denied, the mesh's credential."""
     own, _, rest = image.partition("/")
-    spec = registries.get(own, Registry())
+    spec, private_errors = registries.get(own, Registry()), ""
     if isinstance(spec, RegistryWithLogin) and spec.addresses and (login := spec.login()):
         plain_http = (*arguments, "--tls-verify=false")
         for address in spec.addresses:
@@ -239,6 +239,7 @@ def _query_registry(
                 done = _run_skopeo_with_login(f"{address}/{rest}", registries, plain_http, timeout, login)
                 if done.returncode == 0:
                     return done.stdout
+                private_errors = done.stderr.decode(errors="replace")
     name = f"{spec.mirror or own}/{rest}"
     host, done, login = registry_of(name), _run_skopeo(name, registries, arguments, timeout), None
     is_denied = done.returncode and _DENIED.search(done.stderr.decode(errors="replace"))
@@ -250,7 +251,7 @@ def _query_registry(
     if _MALFORMED in errors:
         raise RegistryError(f"`{image}` is not a valid image name; use lower case, as in docker.io/a/b:1.2")
     if _RATE_LIMITED.search(errors):
-        raise RateLimitError(f"the rate limit of {host} is exceeded")
+        raise RateLimitError(f"the rate limit of {host} is exceeded{_origin(registries)}")
     if _DENIED.search(errors):
         why = f"{name} is private or does not exist"
         if spec.assignment:
@@ -267,16 +268,25 @@ def _query_registry(
                 f"request the credential with `gitmesh reveal mesh@NODE.{spec.credential}`"
             )
         if isinstance(registries, RemoteRegistries):
-            why += f"; to use your own account, first install {SKOPEO} on this machine"
+            why += f"{_origin(registries)}; to use your own account, first install {SKOPEO} on this machine"
         raise RegistryError(why, f"{SKOPEO} login {host}")
-    if _UNKNOWN.search(errors):
-        raise MissingImageError(f"{name} does not exist")
+    if _UNKNOWN.search(errors) or _UNKNOWN.search(private_errors):
+        raise MissingImageError(f"{name} does not exist{_origin(registries)}")
     # skopeo prints a chain of errors with the root cause last.
     cause = (_MESSAGE.findall(errors) or [errors])[-1].rpartition(": ")[2]
     fix = "check the network or set a mirror in mesh.yaml"
     if "x509: certificate signed by unknown authority" in errors:
         fix = f"to trust a private authority, save its certificate as /etc/containers/certs.d/{host}/ca.crt"
-    raise RegistryError(f"cannot query {host} ({cause}); {fix}")
+    if spec.assignment and private_errors:
+        fix = f"its private address failed too, so check `gitmesh status {spec.assignment}`"
+    elif isinstance(registries, RemoteRegistries):
+        fix = f"install {SKOPEO} on this machine or, on {registries.node}, {fix}"
+    raise RegistryError(f"cannot query {host} ({cause}){_origin(registries)}; {fix}")
+
+
+def _origin(registries: Mapping[str, Registry]) -> str:
+    """Return the words that name the machine of a failed query, unless it is this one."""
+    return f"; the query ran on {registries.node}" if isinstance(registries, RemoteRegistries) else ""
 
 
 def _run_skopeo_with_login(
@@ -298,12 +308,16 @@ def _run_skopeo(
 ) -> subprocess.CompletedProcess[bytes]:
     command = [SKOPEO, *arguments, f"docker://{name}"]
     # A proxy would see the login of an unencrypted request.
-    env = os.environ | {"NO_PROXY": "*"} if "--tls-verify=false" in arguments else None
+    is_plain = "--tls-verify=false" in arguments
+    env = os.environ | {"NO_PROXY": "*"} if is_plain else None
     try:
         if isinstance(registries, RemoteRegistries):
-            return registries.run(command, stdin, timeout=timeout)
+            return registries.run(
+                ["env", "NO_PROXY=*", *command] if is_plain else command, stdin, timeout=timeout
+            )
         return subprocess.run(
             command, input=stdin, env=env, capture_output=True, timeout=timeout, check=False
         )
     except subprocess.TimeoutExpired:
-        raise RegistryError(f"{registry_of(name)} did not respond within {timeout} seconds") from None
+        late = f"{registry_of(name)} did not respond within {timeout} seconds"
+        raise RegistryError(f"{late}{_origin(registries)}") from None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Mapping
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 
 from msgspec.structs import replace
 
@@ -37,6 +37,12 @@ def with_logins(checkout: Checkout, given: Mapping[str, Secret] | None = None) -
                 known[host] = _read_registry_login(checkout, host)
             return known[host]
 
+    read_once = cache(partial(_read_registry_login, checkout))
+
+    def node_login(host: str) -> Secret | None:
+        with lock:
+            return read_once(host)
+
     configured = {**dict.fromkeys(known, Registry()), **checkout.mesh.registries}
     private = {
         host: RegistryWithLogin(each.mirror, each.credential, each.assignment, login=partial(login, host))
@@ -47,7 +53,7 @@ def with_logins(checkout: Checkout, given: Mapping[str, Secret] | None = None) -
     if why_unavailable(registries):
         from gitmesh.app.images.remote_skopeo import through_vault_node
 
-        return replace(checkout.mesh, registries=through_vault_node(checkout.folder, registries))
+        return replace(checkout.mesh, registries=through_vault_node(checkout.folder, registries, node_login))
     return replace(checkout.mesh, registries=registries)
 
 

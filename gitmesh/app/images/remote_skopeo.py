@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from subprocess import CompletedProcess
@@ -15,18 +15,34 @@ from gitmesh.app.status.mesh_status import fetch_published
 from gitmesh.core.model.mesh import Registry
 from gitmesh.images import registry
 from gitmesh.repo.git.run import RepoError
+from gitmesh.trust.secret import Secret
 
 
-def through_vault_node(clone: Path, registries: Mapping[str, Registry]) -> Mapping[str, Registry]:
+def through_vault_node(
+    clone: Path, registries: Mapping[str, Registry], node_login: Callable[[str], Secret | None]
+) -> Mapping[str, Registry]:
     """Return `registries` set up for queries from the vault's node, or unchanged if that is impossible.
 
     The node sees registry passwords and chooses the digests, so no less trusted node may take its place.
+    It may neither resolve nor trust the public name of the mesh's own registry, so it queries that as it
+    pulls from it: at the deployed private addresses, with the host's read-only `node_login`.
     """
     try:
-        node = fetch_published(clone, None).head.trusted.root.roles.vault.node
+        published = fetch_published(clone, None)
+        node = published.head.trusted.root.roles.vault.node
     except (CommandError, RepoError):
         return registries  # the mesh may not be deployed yet
-    return through_node(node, route_to(node, clone), registries)
+    hosts = {host for host, each in registries.items() if each.assignment}
+    declaration = published.declarations().get(node) if hosts else None
+    own = {
+        host: registry.RegistryWithLogin(
+            assignment=each.assignment, login=partial(node_login, host), addresses=each.addresses
+        )
+        for host, each in (declaration.registries if declaration else {}).items()
+        if each.addresses and host in hosts
+    }
+    remote = through_node(node, route_to(node, clone), {**registries, **own})
+    return remote if isinstance(remote, registry.RemoteRegistries) else registries
 
 
 def through_node(node: str, route: Route, registries: Mapping[str, Registry]) -> Mapping[str, Registry]:
@@ -41,7 +57,7 @@ def through_node(node: str, route: Route, registries: Mapping[str, Registry]) ->
     if probe.returncode:
         warn(f"skopeo is not installed on {node}; run there: sudo apt-get install skopeo")
         return registries
-    return registry.RemoteRegistries(registries, run)
+    return registry.RemoteRegistries(registries, node, run)
 
 
 def _run(
