@@ -124,7 +124,7 @@ def add_service(
     if not request.pull_request:
         require_real_mesh(request.folder, "add")
     base = _update_clone(request, listener)
-    head, tree = open_mesh(request.folder, base.commit), open_mesh(request.folder)
+    head, tree = open_mesh(request.folder, base.commit), base.open_working_tree()
     if proposed := find_proposed(request, base, head, listener, partial(_image_changes, request, listener)):
         return proposed
     source = source_module(tree, name, request.instance_of)
@@ -174,7 +174,8 @@ def add_service(
 def select_image_node(request: AddRequest, listener: AddListener, prompter: AssignPrompter | None) -> Node:
     """Check the request before its image is built, and return the node. Pass that on as `request.node`."""
     assert request.image is not None
-    head, tree = open_mesh(request.folder, _update_clone(request, listener).commit), open_mesh(request.folder)
+    base = _update_clone(request, listener)
+    head, tree = open_mesh(request.folder, base.commit), base.open_working_tree()
     addition = addition_of(request, head, tree, listener, prompter)
     from_image = _image_addition(request.image, addition, request.node)
     addition = replace(addition, generated=from_image.provisional_files(), command=from_image.command)
@@ -250,7 +251,7 @@ def _update_clone(request: AddRequest, listener: AddListener) -> Base:
     base = prepare_clone(
         clone, lambda change: adds_only(change, request.name), pull_request=request.pull_request
     )
-    if base.commit != previous:
+    if clone.head() != previous:
         listener.fast_forwarded()
     return base
 

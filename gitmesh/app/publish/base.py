@@ -11,7 +11,8 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.publish.committed_change import CommittedChange, Recogniser
 from gitmesh.app.publish.scratch import CompetingEditError, Scratch, temporary_worktree
-from gitmesh.app.workspace.behind_main import REBASE
+from gitmesh.app.workspace.behind_main import REBASE, merge_with
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
 from gitmesh.app.workspace.operator_clone import FETCHED_MOVED_REF, OperatorClone
@@ -41,6 +42,16 @@ class Base(Struct, frozen=True):
         """The change that an earlier run committed but did not push. It is usually empty."""
         return CommittedChange(self.clone, self.start, self.commit)
 
+    @property
+    def is_simulated(self) -> bool:
+        """Whether a dry run has left the clone behind `commit`, to which a real run would fast-forward it."""
+        return is_dry_run() and self.clone.head() != self.commit
+
+    def open_working_tree(self, *, quiet: bool = False) -> Checkout:
+        """Open the working tree as it is, or would be, at `commit`."""
+        tree = open_mesh(self.clone.folder, quiet=quiet)
+        return merge_with(tree, self.commit) if self.is_simulated else tree
+
 
 def prepare_clone(
     clone: OperatorClone,
@@ -58,8 +69,10 @@ def prepare_clone(
     clone.fetch()
     if marker := git_output(clone.folder, "rev-parse", "--verify", "--quiet", FETCHED_MOVED_REF):
         raise moved_origin_error(clone.folder, marker)
-    if is_dry_run():  # the plan treats a clone that is behind as merged
-        return Base.at_head(clone)
+    if is_dry_run():
+        return (
+            _simulate_update(clone, is_own) if branch == "main" and not with_commits else Base.at_head(clone)
+        )
     if branch == "main" and not with_commits:
         return _follow_main(clone, is_own)
 
@@ -93,13 +106,28 @@ def _follow_main(clone: OperatorClone, is_own: Recogniser | None) -> Base:
         clone.fast_forward(main)
         return Base(clone, "main", main, main)
 
-    others = [each for each in unpushed if not (is_own and is_own(CommittedChange(clone, f"{each}^", each)))]
-    if others:
-        raise unrelated_commits_error(clone, others)
+    _require_own(clone, unpushed, is_own)
     warn(safe(f"continuing with the unpushed commit of an earlier run: {clone.subject(head)}"))
     if not clone.is_ancestor(main, head):
         head = _rebase_unfinished(clone, head, main)
     return Base(clone, "main", head, main)
+
+
+def _simulate_update(clone: OperatorClone, is_own: Recogniser | None) -> Base:
+    """Return the base that `_follow_main` would reach, without changing the clone."""
+    main = git_output(clone.folder, "rev-parse", "--verify", "--quiet", "origin/main")
+    if not main or clone.is_ancestor(main, "HEAD"):
+        return Base.at_head(clone)
+    if unpushed := clone.unpushed():
+        _require_own(clone, unpushed, is_own)
+        return Base.at_head(clone)  # the plan merges an earlier run's commits with the deployment
+    return Base(clone, "main", main, main)
+
+
+def _require_own(clone: OperatorClone, unpushed: list[str], is_own: Recogniser | None) -> None:
+    others = [each for each in unpushed if not (is_own and is_own(CommittedChange(clone, f"{each}^", each)))]
+    if others:
+        raise unrelated_commits_error(clone, others)
 
 
 def unrelated_commits_error(clone: OperatorClone, commits: list[str]) -> CommandError:

@@ -80,9 +80,7 @@ def release_source(request: ReleaseRequest, listener: AddListener) -> ReleaseRes
     base, head = _update_clone(clone, request)
     if not is_dry_run():
         remember_mesh(request.source, service.name, service.folder)
-    intent = decide_update(request, head) or decide_first_release(
-        request, head, open_for_images(clone.folder)
-    )
+    intent = decide_update(request, head) or decide_first_release(request, head, _open_tree(base))
     listener.show_notes(intent.notes)
     release = _Release(intent.request, intent.action, listener, engine, clone)
     if intent.action is ReleaseAction.UPDATE:
@@ -95,6 +93,12 @@ def release_source(request: ReleaseRequest, listener: AddListener) -> ReleaseRes
 def _update_clone(clone: OperatorClone, request: ReleaseRequest) -> tuple[Base, Checkout]:
     base = prepare_clone(clone, pull_request=request.service.pull_request)
     return base, open_mesh(clone.folder, base.commit).require_settings()
+
+
+def _open_tree(base: Base) -> Checkout:
+    if base.is_simulated:
+        return base.open_working_tree(quiet=True).require_settings()
+    return open_for_images(base.clone.folder)
 
 
 class _Upload(Struct):
@@ -202,7 +206,7 @@ class _Release(Struct, frozen=True):
 
     def create_service(self, base: Base, head: Checkout) -> ReleaseResult:
         """Add the service, with a module that the operator wrote or one that follows from the image."""
-        request, tree = self.request, open_for_images(self.clone.folder)
+        request, tree = self.request, _open_tree(base)
         if proposed := find_proposed(request.service, base, head, self.listener, self._module_changes):
             self._warn("nothing was built, because the service is already proposed; release after the merge")
             return ReleaseResult(added=proposed, pull_request=proposed.pull_request)

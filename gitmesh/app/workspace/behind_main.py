@@ -68,11 +68,15 @@ def merge_with_deployed(checkout: Checkout) -> Checkout:
     Raises CommandError on a conflict, and RepoError.
     """
     # Before the first deploy, plans compare against main.
-    deployed = checkout.deployed_commit() or "refs/remotes/origin/main"
-    fork = fork_point(checkout.folder, deployed)
+    return merge_with(checkout, checkout.deployed_commit() or "refs/remotes/origin/main")
+
+
+def merge_with(checkout: Checkout, commit: str) -> Checkout:
+    """Merge, in memory, the changes of main up to `commit`. Raises like `merge_with_deployed`."""
+    fork = fork_point(checkout.folder, commit)
     if fork is None:
         return checkout
-    base, theirs = (open_tree(checkout.folder, each).files for each in (fork, deployed))
+    base, theirs = (open_tree(checkout.folder, each).files for each in (fork, commit))
     own = {path: checkout.files.get(path) for path in {*base, *theirs} if base.get(path) != theirs.get(path)}
     if not own:
         return checkout

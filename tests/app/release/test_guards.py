@@ -399,3 +399,24 @@ def test_a_proposed_image_in_the_meshs_registry_is_marked(team, release, engine,
     protect_main(team)
     release("shop", code=75)
     assert "push ghcr.io/example/shop:proposed-" in engine.read("calls") and not released_services(team)
+
+
+def test_a_dry_run_in_a_clone_that_is_behind_plans_from_origins_main(team, release, engine, monkeypatch):
+    monkeypatch.setattr("gitmesh.app.add.draft._why_unavailable", lambda _: "")
+    blog = {
+        "modules/blog/module.yaml": MESH[MODULE].replace("shop", "blog"),
+        "assignments/athens/blog.yaml": "",
+    }
+    team.teammate_pushes({**blog, "assignments/sparta/shop.yaml": None})
+    git(team.mesh, "fetch", "-q")
+    before = team.state()
+
+    def planned(*words):
+        return {
+            each["assignment"]: each["change"] for each in release(*words, "--dry-run")["plan"]["services"]
+        }
+
+    assert planned("blog") == {"blog@athens": "changed"}
+    assert planned("shop") == {"shop@athens": "changed"}
+    assert planned("blog-staging", "--node=athens") == {"blog-staging@athens": "new"}
+    assert team.state() == before and not engine.steps
