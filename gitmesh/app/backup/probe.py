@@ -120,7 +120,7 @@ def _probe_s3(storage: BackupStorage, pool: PoolManager, name: str, content: byt
         client = connect(storage.s3_region or region or "us-east-1")
     if not exists:
         client.make_bucket(bucket)
-        warn(f"created the bucket {bucket}, which did not exist")
+        warn(f"created the bucket {bucket} to test the storage; it stays even if you do not enable backups")
     client.put_object(bucket, key, io.BytesIO(content), len(content))
     try:
         is_listed = any(client.list_objects(bucket, prefix=key))
