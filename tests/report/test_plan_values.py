@@ -4,10 +4,12 @@ import json
 
 import pytest
 from msgspec.json import encode
+from msgspec.structs import replace
 
 from benchmarks.synthetic import mesh_files
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.plan.mesh_plan import plan_mesh
+from gitmesh.core.plan.summaries import ServiceChange
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from gitmesh.report.plans.plan import as_json, as_review, as_text, as_tree, outline
@@ -226,3 +228,16 @@ def test_owner_and_mode_are_shown_but_are_no_line_of_the_file(content, count):
 def test_new_mode_is_shown_beside_changed_lines():
     header = file_difference({"text": "one\n"}, {"text": "two\n", "mode": "0555"})["lines"][0]
     assert "0444" in header and "0555" in header
+
+
+def test_a_review_omits_the_registrys_lists_of_images():
+    plan = plan_between(*(file(f"first\n{each}\n", "/opt/mesh/deployed") for each in ("older", "newer")))
+    assert "newer" in as_text(plan, "") and "newer" not in as_review(plan)
+
+
+def test_a_review_shows_the_contents_of_changed_files_but_not_of_a_new_services_files():
+    plan = plan_between({}, file("first\nsecond line\n"))
+    assert "second line" in as_review(plan)
+    new = replace(plan, services=tuple(replace(each, change=ServiceChange.NEW) for each in plan.services))
+    assert "second line" in as_text(new, "")
+    assert "second line" not in as_review(new) and "/etc/app" in as_review(new)

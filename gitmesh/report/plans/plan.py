@@ -21,7 +21,7 @@ from gitmesh.core.plan.stages import Bypass, RolloutWarning
 from gitmesh.core.plan.summaries import ServiceSummary
 from gitmesh.report.plans.outline import OutlineItem, fold_across_nodes, fold_items
 from gitmesh.report.plans.risks import Quote, describe_risk, risk_sentences
-from gitmesh.report.plans.summaries import summarise_plan, summary_item
+from gitmesh.report.plans.summaries import summarise_plan, summary_item, without_image_lists
 from gitmesh.report.plans.values import ShownDifference, ValueFilter
 from gitmesh.text.safe import safe
 from gitmesh.text.wording import MANY_NODES, join_with_and, pluralize
@@ -59,7 +59,8 @@ def outline(
 ) -> tuple[OutlineItem, ...]:
     """Return the risks, the changed values and the steps. Unless `verbose`, repeats are summarised.
 
-    `traces` are the files that cause each step, and the changes to the record. They need no decision.
+    `traces` need no decision: the files that cause each step, the changes to the record and to the
+    registry's lists of images, and the contents of a new service's files.
     """
     values = ValueFilter.of(plan, free_text=free_text)
     risks = _section("risks", map(OutlineItem, _risk_lines(plan, values, verbose=verbose)))
@@ -76,8 +77,9 @@ def _risk_lines(plan: MeshPlan, values: ValueFilter, *, verbose: bool) -> Iterat
 def _details(
     plan: MeshPlan, values: ValueFilter, *, verbose: bool, traces: bool = True
 ) -> tuple[OutlineItem, ...]:
-    summaries = summarise_plan(plan, verbose=verbose)
-    changes = _section("changes", (summary_item(plan, each, values, verbose=verbose) for each in summaries))
+    summaries = summarise_plan(plan if traces else without_image_lists(plan), verbose=verbose)
+    items = (summary_item(plan, each, values, verbose=verbose, new_files=traces) for each in summaries)
+    changes = _section("changes", items)
     changes += _section("warnings", _unchanged_digest_items(plan))
     sections = _mesh_sections(plan if traces else replace(plan, causes=(), dropped=(), tentative=()))
     if verbose or len(plan.nodes) <= MANY_NODES:

@@ -80,6 +80,11 @@ def _only_lists_images(summary: Summary) -> bool:
     return bool(summary.differences) and all(each.key.endswith(IMAGE_LISTS) for each in summary.differences)
 
 
+def without_image_lists(plan: MeshPlan) -> MeshPlan:
+    """Return the plan without the registry's lists, which repeat the images of other services."""
+    return replace(plan, differences=tuple(e for e in plan.differences if not e.key.endswith(IMAGE_LISTS)))
+
+
 def _is_noticeable(plan: MeshPlan, summary: Summary) -> bool:
     is_only_changed = summary.service is not None and summary.service.change is ServiceChange.CHANGED
     return bool(summary.differences) or not is_only_changed or summary.subject in plan.availability
@@ -163,9 +168,15 @@ def _quote_value(value: str | None, quote: Quote) -> str:
     return "(not set)" if value is None else quote(value) if value else "(empty)"
 
 
-def summary_item(plan: MeshPlan, summary: Summary, values: ValueFilter, *, verbose: bool) -> OutlineItem:
+def summary_item(
+    plan: MeshPlan, summary: Summary, values: ValueFilter, *, verbose: bool, new_files: bool = True
+) -> OutlineItem:
+    """Return the summary with its values. Unless `new_files`, a new service's files show only their size."""
     listed, omitted = (summary.differences, {}) if verbose else _limit_tables(summary)
     below = [_difference_item(summary, values.show(each), verbose=verbose) for each in listed]
+    if summary.is_new and not new_files:
+        sides = zip(listed, below, strict=True)
+        below = [OutlineItem(item.line) if each.key.startswith("file ") else item for each, item in sides]
     below += [OutlineItem(f"and {count} more in {table}") for table, count in omitted.items()]
     below += [OutlineItem(describe_alike(summary))] if summary.alike else []
     return OutlineItem(describe_summary(plan, summary), tuple(below))
