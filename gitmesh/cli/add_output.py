@@ -53,7 +53,9 @@ class TerminalAddListener(Struct, frozen=True):
         default, *others = suitable
         return str(click.prompt("Node", default, type=click.Choice(suitable))) if others else default
 
-    def confirm_commit(self, plan: MeshPlan | None, paths: set[str], excluded: set[str]) -> bool:
+    def confirm_commit(
+        self, plan: MeshPlan | None, paths: set[str], excluded: set[str], subject: str = ""
+    ) -> bool:
         """Show the plan and ask unless --yes was passed. Raise UsageError if prompting is impossible."""
         if change_options().plans_later:
             return True
@@ -66,7 +68,7 @@ class TerminalAddListener(Struct, frozen=True):
             raise UsageError(
                 "cannot ask for confirmation, so nothing was written\npass --yes to commit and push"
             )
-        return self.yes or click.confirm("Commit and push this?", default=True)
+        return self.yes or click.confirm(f"Commit and push {subject or 'this'}?", default=True)
 
     def pushed(self, title: str) -> None:
         self._print(f"committed and pushed: {title}")

@@ -73,6 +73,8 @@ class AddRequest(Struct, frozen=True, kw_only=True):
     """A `.env` file with variables for the service."""
     image: ImageRequest | None = None
     """The image from which to write the module `instance_of` or `name`, unless the mesh has that module."""
+    subject: str = ""
+    """What a question calls the service, if another command adds it on the way."""
 
 
 class AddResult(Struct, frozen=True, kw_only=True):
@@ -98,7 +100,9 @@ class AddListener(DraftListener, Protocol):
     def fast_forwarded(self) -> None:
         """Report that the clone was updated to origin's main."""
 
-    def confirm_commit(self, plan: MeshPlan | None, paths: set[str], excluded: set[str]) -> bool:
+    def confirm_commit(
+        self, plan: MeshPlan | None, paths: set[str], excluded: set[str], subject: str = ""
+    ) -> bool:
         """Return whether to commit `paths`, without the `excluded` changes. A refused HEAD has no plan."""
 
     def pushed(self, title: str) -> None:
@@ -321,7 +325,7 @@ def _confirm_change(
         old, refused = (base.unfinished.before if base.unfinished.paths else head).resolve()
         plan = None if refused else plan_mesh(old, replace(after, record=old.record).resolve()[0])
         if not listener.confirm_commit(
-            plan, paths | base.unfinished.paths, changed_paths(head, tree) - paths
+            plan, paths | base.unfinished.paths, changed_paths(head, tree) - paths, request.subject
         ):
             raise CommandError("nothing was written")
     is_new = id_ not in head.mesh.assignments or bool(base.unfinished.paths)
@@ -330,6 +334,7 @@ def _confirm_change(
         files={path: after.files.get(path) for path in paths},
         drafts={path: tree.files.get(path) for path in paths},
         pull_request=request.pull_request,
+        subject=request.subject,
     )
     change = review_change(base, change)
     if id_ not in head.mesh.assignments:

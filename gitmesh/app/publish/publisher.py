@@ -49,6 +49,8 @@ class MeshChange(Struct, frozen=True):
     """Words by which a later command recognises the pull request, unless it is for the operator's branch."""
     is_reviewed: bool = False
     """Whether the operator has seen and accepted the plan, with its warnings."""
+    subject: str = ""
+    """What a question calls the change, if it is not the one that the operator asked for."""
 
 
 Reviewer = Callable[[Base, MeshChange], MeshChange]

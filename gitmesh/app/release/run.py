@@ -22,7 +22,7 @@ from gitmesh.app.add.run import (
     stop_before_build,
 )
 from gitmesh.app.edits.assign import AssignOptions
-from gitmesh.app.edits.save_edits import Changes, is_dry_run, write_changes
+from gitmesh.app.edits.save_edits import Changes, DryRunError, is_dry_run, write_changes
 from gitmesh.app.errors import CommandError, UsageError, install_command
 from gitmesh.app.images.bundled import update_notes
 from gitmesh.app.images.registry_logins import with_logins
@@ -69,6 +69,10 @@ from gitmesh.text.safe import safe
 from gitmesh.trust.secret import Secret
 
 _REGISTRY = "registry"
+_REGISTRY_FIRST = (
+    "the image needs a registry, so a real run first adds the mesh's own, with a public name, on the same "
+    "node; `gitmesh add registry --dry-run` shows that plan, and --image selects another registry"
+)
 
 
 def release_source(request: ReleaseRequest, listener: AddListener) -> ReleaseResult:
@@ -211,7 +215,12 @@ class _Release(Struct, frozen=True):
             self._warn("nothing was built, because the service is already proposed; release after the merge")
             return ReleaseResult(added=proposed, pull_request=proposed.pull_request)
         repository = self._first_repository(tree)
-        node = self._check_service(head, tree, repository)
+        try:
+            node = self._check_service(head, tree, repository)
+        except DryRunError as stopped:
+            if repository is None:
+                stopped.notes = [*stopped.notes, _REGISTRY_FIRST]
+            raise
         image = self._build(tree, [node])
         self._check_image(tree, repository, image)
         name, (_, current) = request.service.name, _update_clone(self.clone, request)
@@ -324,6 +333,7 @@ class _Release(Struct, frozen=True):
             wishes=AssignOptions(),
             secrets={},
             variable_file=None,
+            subject=f"{id_} first, to store the image of {self.request.service.name}",
         )
         added = add_service(request, self.listener, self.request.prompter)
         if added.result == "running":

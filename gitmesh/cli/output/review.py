@@ -78,7 +78,7 @@ def review(base: Base, change: MeshChange) -> MeshChange:
     _print_files(
         "other changes, which stay uncommitted", uncommitted_mesh_files(base.clone) - {*change.files}
     )
-    _ask(planned, is_on_main=base.branch == "main")
+    _ask(planned, change.subject or "this change", is_on_main=base.branch == "main")
     return replace(_apply_pr(base, change), is_reviewed=True)
 
 
@@ -86,7 +86,7 @@ def _apply_pr(_: Base, change: MeshChange) -> MeshChange:
     return replace(change, pull_request=change.pull_request or change_options().pr)
 
 
-def _ask(planned: ChangePlan, *, is_on_main: bool) -> None:
+def _ask(planned: ChangePlan, name: str, *, is_on_main: bool) -> None:
     """Ask what the options leave open, and record in them if the answer is a pull request."""
     options = change_options()
     if options.pr or (options.sync and not (options.has_concern or planned.may_lose_data)):
@@ -94,7 +94,7 @@ def _ask(planned: ChangePlan, *, is_on_main: bool) -> None:
     # A long plan pushes its risks off the screen.
     counts = {"risk": len(planned.plan.risks) if planned.plan else 0, "new warning": len(planned.warnings)}
     concerns = " and ".join(pluralize(count, word) for word, count in counts.items() if count)
-    subject = f"this change, with {concerns}" if concerns else "this change"
+    subject = f"{name}, with {concerns}" if concerns else name
     if not is_on_main:
         answer = "propose" if click.confirm(f"Open a pull request for {subject}?") else "neither"
     else:

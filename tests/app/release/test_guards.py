@@ -420,3 +420,20 @@ def test_a_dry_run_in_a_clone_that_is_behind_plans_from_origins_main(team, relea
     assert planned("shop") == {"shop@athens": "changed"}
     assert planned("blog-staging", "--node=athens") == {"blog-staging@athens": "new"}
     assert team.state() == before and not engine.steps
+
+
+def test_a_first_dry_run_announces_the_registry(release, monkeypatch):
+    monkeypatch.setattr("gitmesh.app.add.draft._why_unavailable", lambda _: "")
+
+    def announces(*words):
+        notes = release("blog", "--node=athens", "--port=none", "--dry-run", *words)["notes"]
+        return any("gitmesh add registry" in each for each in notes)
+
+    assert announces() and not announces("--image=ghcr.io/example/blog")
+
+
+def test_the_question_about_the_registry_names_it(release, monkeypatch):
+    monkeypatch.setattr("gitmesh.app.add.draft._why_unavailable", lambda _: "")
+    monkeypatch.setattr("gitmesh.app.release.run.add_service", add := Mock(side_effect=CommandError("no")))
+    release("blog", "--node=athens", "--port=none", "--yes", code=1)
+    assert "registry@athens" in add.call_args.args[0].subject
