@@ -243,7 +243,19 @@ def remembered_meshes(application: Path, service: str = ".+") -> list[Path]:
     except FileNotFoundError:  # `doctor` must be able to report that git is missing
         return []
     folders = {Path(each.partition("\n")[2]) for each in os.fsdecode(listed.stdout).split("\0")[:-1]}
-    return sorted(each for each in folders if (each / "mesh.yaml").is_file())
+    existing = sorted(each for each in folders if (each / "mesh.yaml").is_file())
+    return _newest_per_origin(existing) if existing[1:] else existing
+
+
+def _newest_per_origin(clones: Iterable[Path]) -> list[Path]:
+    """Of several clones of one repository, keep the one with the newest commit."""
+    from gitmesh.app.workspace.local_git import clone_origin_url, git_output
+
+    def commit_time(clone: Path) -> int:
+        return int(git_output(clone, "log", "-1", "--no-show-signature", "--format=%ct") or 0)
+
+    newest = {clone_origin_url(each) or each: each for each in sorted(clones, key=commit_time)}
+    return sorted(newest.values())
 
 
 def find_default_mesh() -> Path | None:
