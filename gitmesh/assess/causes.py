@@ -354,6 +354,9 @@ class _CauseGraph:
         elif reason in (Reason.CREDENTIAL_EXPOSED, Reason.ROTATING):
             exposed = self._find(subject, Reason.CREDENTIAL_EXPOSED)
             yield self._find(subject_node(exposed.on), Reason.NODE_REVOKED) if exposed else None
+        elif reason is Reason.SITE_FAILING:
+            yield self._find(subject, *_DOWN, *_SILENT_BACKEND, Reason.PORT_UNREACHABLE)
+            yield from self._provider_outages(subject)
         elif reason is Reason.UPDATING:
             yield self._find(subject, Reason.ROLLED_BACK)
         elif reason in _UNHEALTHY:

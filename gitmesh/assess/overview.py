@@ -71,6 +71,7 @@ _HINTS: Mapping[Reason, Sequence[Hint]] = {
     Reason.BACKEND_DOWN: (_LOGS, Hint("gitmesh restart {subject}")),
     Reason.NODE_UNREACHABLE: (_DOCTOR,),
     Reason.PORT_UNREACHABLE: (_DOCTOR,),
+    Reason.SITE_FAILING: (_LOGS, _ROLLBACK),
     Reason.AWAITS_IMAGE: (Hint('systemctl status "gitmesh-image-*"', "{node}"),),
     Reason.AWAITS_BACKUP: (_BACKUP_LOG,),
     Reason.BACKUP_FAILED: (Hint("gitmesh backup run", remark="to retry now"),),
@@ -103,6 +104,7 @@ _OVERDUE_EXPLANATIONS = {
 _AWAITED_EVENTS = {
     **dict.fromkeys((Reason.STARTING, Reason.UNHEALTHY, Reason.CONTAINER_ENDED), " to become healthy"),
     **dict.fromkeys((Reason.AWAITS_PULL, Reason.NODE_UNREPORTED, Reason.NODE_SILENT), " to report"),
+    Reason.SITE_FAILING: " to serve its site",
 }
 _QUOTES_LAST_LINE = (Reason.CONTAINER_ENDED, Reason.STARTING)
 _CLOSING_COMMAND = re.compile(r"; ([^;:]+): (gitmesh (?:(?:restart|set) [\w@.= -]+|hand [\w@.-]+ --sync))$")

@@ -51,6 +51,7 @@ _NOT_STARTED = {
 _RUNNING = {
     *(Reason.ROLLED_BACK, Reason.AWAITS_ROLLOUT, Reason.JOB_FAILED, Reason.AWAITS_CERTIFICATE),
     *(Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE, Reason.RELEASE_FAILED, *BACKUP_REASONS),
+    Reason.SITE_FAILING,
 }
 """Reasons that cast no doubt on the service's own containers."""
 

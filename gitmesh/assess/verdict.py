@@ -11,7 +11,7 @@ from enum import StrEnum
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.assess.causes import subject_node
+from gitmesh.assess.causes import Cause, subject_node
 from gitmesh.assess.expectation import Evidence, Expectation, SiteAnswer
 from gitmesh.assess.gaps import Gap, GapKind, commit_gaps, report_gaps, site_gaps
 from gitmesh.assess.overview import Overview
@@ -23,6 +23,7 @@ from gitmesh.core.model.ids import node_of
 FINAL_GAPS = (GapKind.RESTORE_ABORTED, GapKind.BACKUP_FAILED)
 """The failures that no later report withdraws."""
 _SUPERSEDING_GAPS = (GapKind.REPLACED, GapKind.RESTORE_CANCELLED)
+_INCONCLUSIVE = (SiteAnswer.ANONYMOUS, SiteAnswer.UNREACHED, SiteAnswer.UNFORWARDED, SiteAnswer.REJECTED)
 _NOT_PULLED = (Reason.AWAITS_PULL, Reason.NODE_UNREPORTED)
 
 
@@ -88,12 +89,25 @@ class ChangeVerdict(Struct, frozen=True):
 
     @property
     def overview(self) -> Overview:
-        """Return the status of the expected names, with their tolerated failures too."""
-        whole = Overview.of(self.status)
-        if not self.expected.names:
-            return whole
-        causes = [*self.selection.causes, *self.selection.earlier]
-        return replace(whole.about(self.expected.names), causes=causes)
+        """Return the status of the expected names, with their tolerated failures and the probes' results."""
+        overview = Overview.of(self.status)
+        causes = overview.causes
+        if self.expected.names:
+            overview = overview.about(self.expected.names)
+            causes = [*self.selection.causes, *self.selection.earlier]
+        responded = {id_ for id_, each in self.evidence.probes.items() if each.answer not in _INCONCLUSIVE}
+        causes = [each for each in causes if _failing_site(each, self.status) not in responded]
+        return replace(overview, causes=[*self._site_failures(causes), *causes])
+
+    def _site_failures(self, causes: Sequence[Cause]) -> list[Cause]:
+        """Return a cause for each site with an error that no failure among `causes` explains."""
+        failures = (each for each in causes if each.condition.severity.needs_attention)
+        explained = {subject for each in failures for subject in each.concerns}
+        return [
+            Cause(Condition(each.subject, Reason.SITE_FAILING, "is not serving its site", Severity.FAILED))
+            for each in self.gaps_of(GapKind.SITE_ERROR)
+            if each.subject not in explained
+        ]
 
     def gaps_of(self, *kinds: GapKind) -> list[Gap]:
         return [each for each in self.gaps if each.kind in kinds]
@@ -102,7 +116,7 @@ class ChangeVerdict(Struct, frozen=True):
 def judge(expected: Expectation, evidence: Evidence) -> ChangeVerdict:
     """Return whether the expected change is done, waiting, failed or superseded, and why."""
     evidence = _without_later_commits(expected, evidence)
-    selection = select(expected, evidence.status)
+    selection = _preferring_probes(select(expected, evidence.status), evidence)
     # Until a stage is complete, the evidence for the next one may describe the previous version.
     if not (gaps := commit_gaps(expected, evidence)):
         gaps = list(report_gaps(expected, evidence, selection))
@@ -113,6 +127,19 @@ def judge(expected: Expectation, evidence: Evidence) -> ChangeVerdict:
         of_edges = select(Expectation(names=edges, concerning=edges), evidence.status).causes
         selection = replace(selection, causes=list(dict.fromkeys((*selection.causes, *of_edges))))
     return _decide(ChangeVerdict(ChangeState.WAITING, gaps, selection, expected, evidence))
+
+
+def _preferring_probes(selection: Selection, evidence: Evidence) -> Selection:
+    """Count a node's report of a failing site only if the observer's own request did not reach it."""
+    unreached = {id_ for id_, each in evidence.probes.items() if each.answer in _INCONCLUSIVE}
+    causes = [each for each in selection.causes if _failing_site(each, evidence.status) in (None, *unreached)]
+    return replace(selection, causes=causes)
+
+
+def _failing_site(cause: Cause, status: MeshStatus) -> str | None:
+    """Return the service whose site fails according to its node, if that is the cause."""
+    condition = cause.condition
+    return status.lead_of(condition.subject) if condition.reason is Reason.SITE_FAILING else None
 
 
 def _is_doubted(condition: Condition, sites: Collection[str]) -> bool:

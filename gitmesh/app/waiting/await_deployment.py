@@ -37,11 +37,18 @@ def await_deployment(
     `on_waiting` receives the stages in each round. Raises the errors of `collect_status` and of `polling`.
     """
     polling = polling or Polling()
-    failure, problems = _Stopwatch(), _Stopwatch()
+    failure, problems, site_failure = _Stopwatch(), _Stopwatch(), _Stopwatch()
     with closing(sync_rounds(checkout, expected, minutes, on_waiting, polling)) as verdicts:
         for verdict in verdicts:
             failure.track([verdict.state])
-            if _ends_wait(verdict, failure.seconds(verdict.state), polling):
+            seconds = failure.seconds(verdict.state)
+            # Other people's deployments interrupt the requests, but must not restart a site's grace period.
+            if verdict.state is ChangeState.FAILED and verdict.gaps_of(GapKind.SITE_ERROR):
+                site_failure.track([GapKind.SITE_ERROR])
+                seconds = max(seconds, site_failure.seconds(GapKind.SITE_ERROR))
+            elif verdict.evidence.probes and not verdict.gaps_of(GapKind.SITE_ERROR):
+                site_failure.track([])
+            if _ends_wait(verdict, seconds, polling):
                 return verdict
             # Other work, such as a transfer, may delay the verdict on a failure for hours.
             is_current = verdict.is_deployed and not verdict.evidence.awaited

@@ -19,12 +19,12 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.demo_clone import demo_folder
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.causes import Cause, subject_node
-from gitmesh.assess.expectation import Evidence, Expectation, SiteProbe
+from gitmesh.assess.expectation import Evidence, Expectation, SiteAnswer, SiteProbe
 from gitmesh.assess.gaps import GapKind
 from gitmesh.assess.status import MeshStatus
 from gitmesh.assess.verdict import ChangeVerdict, judge
 from gitmesh.core.data.handover import OUTCOMES
-from gitmesh.core.model.condition import MAIN, Reason, Severity
+from gitmesh.core.model.condition import MAIN, SITE_GRACE_SECONDS, Reason, Severity
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.host.node.enrolment import START_PULL
@@ -51,8 +51,8 @@ class Polling(Struct, frozen=True, kw_only=True):
     """Whether healthy nodes must keep pulling, because no condition shows the awaited work."""
     patience: int = 0
     """How many seconds a failure must last to end the wait."""
-    site_patience: int = 60
-    """The same for a site's error. A service without a health check is reported before it is ready.
+    site_patience: int = SITE_GRACE_SECONDS
+    """The same for a site's error.
 
     The edge holds each request to a closed port for another minute, before the first error.
     """
@@ -103,6 +103,7 @@ class _Observer(Struct):
     requests_pulls: bool
     affected: set[str] = field(default_factory=set)
     _timeouts: dict[str, SiteProbe] = field(default_factory=dict)
+    _errors: dict[str, SiteProbe] = field(default_factory=dict)
 
     def judge_reading(self, evidence: Evidence, finished: _Tags) -> ChangeVerdict:
         """Return the verdict, after the confirmations and probes that the reports call for."""
@@ -128,6 +129,12 @@ class _Observer(Struct):
         if urls := [each.url for each in sites.values()]:
             self.on_waiting(f"requesting {urls[0]}" + f" (and {len(urls) - 1} more)" * (len(urls) > 1))
         probes = {id_: self._timeouts[id_] for id_ in ids if id_ not in sites} | visit_sites(sites)
+        for id_, probe in probes.items():
+            if probe.answer is SiteAnswer.ERROR:
+                self._errors[id_] = probe
+            elif probe.answer is not SiteAnswer.UNREACHED:  # silence does not show that an error has ended
+                self._errors.pop(id_, None)
+        probes |= {id_: each for id_, each in self._errors.items() if id_ in probes}
         if not self.expected.must_serve:
             self._timeouts |= {id_: each for id_, each in probes.items() if each.timed_out}
         return probes

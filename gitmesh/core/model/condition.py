@@ -76,6 +76,7 @@ class Reason(StrEnum):
     BACKEND_DOWN = "backend-down"
     NODE_UNREACHABLE = "node-unreachable"
     PORT_UNREACHABLE = "port-unreachable"
+    SITE_FAILING = "site-failing"
     TRANSFERRING = "transferring"
     AWAITS_TAKE_OVER = "awaits-take-over"
     AWAITS_IMAGE = "awaits-image"
@@ -101,6 +102,8 @@ BACKUP_REASONS = (Reason.BACKUP_FAILED, Reason.BACKUP_UNVERIFIED, Reason.BACKUP_
 """Problems with a service's backups. The service itself still works."""
 IN_PROGRESS_REASONS = (Reason.AWAITS_BACKUP, Reason.AWAITS_IMAGE, Reason.AWAITS_JOB, Reason.AWAITS_TAKE_OVER)
 """Reasons for background work or a pending operator action, which are not failures."""
+SITE_GRACE_SECONDS = 60
+"""How long a changed site may fail. A service without a health check is reported before it is ready."""
 _DIGITS = re.compile(r"[0-9]+")
 _ONE_PULL_SECONDS = 30
 """Longer than a restart but shorter than the pull interval, so failure takes two bad pulls."""
@@ -125,6 +128,7 @@ _GRACE_PERIODS: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.BACKEND_DOWN: (_ONE_PULL_SECONDS, Severity.FAILED),
     Reason.NODE_UNREACHABLE: (_ONE_PULL_SECONDS, Severity.FAILED),
     Reason.PORT_UNREACHABLE: (_ONE_PULL_SECONDS, Severity.FAILED),
+    Reason.SITE_FAILING: (SITE_GRACE_SECONDS, Severity.FAILED),
     Reason.AWAITS_CERTIFICATE: (50, Severity.OVERDUE),  # issuing normally takes seconds
     Reason.AWAITS_BACKEND: (_SEVERAL_PULLS_SECONDS, Severity.OVERDUE),
     Reason.AWAITS_PROVIDER: (_SEVERAL_PULLS_SECONDS, Severity.OVERDUE),

@@ -13,7 +13,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.model import codec
-from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
 from gitmesh.core.model.frozen_text import SECRET_PART
 from gitmesh.core.model.health import AssignmentHealth
@@ -38,10 +38,6 @@ from gitmesh.host.runtimes.slots import in_slots
 _OUTCOMES = f"{HOME}/outcomes.json"
 _MAX_DEPARTED = 10
 """The number of moved or removed services whose outcomes stay in the report."""
-_WARM_UP_SECONDS = 600
-"""For this long after a service became healthy, every pull requests a site that has not served yet."""
-_SITE_RETRY_SECONDS = 3000
-"""How often it is requested afterwards. Even an idle node has a full pull every hour."""
 
 
 class _LoggedConfig(Struct, frozen=True):
@@ -58,13 +54,18 @@ class _LoggedConfig(Struct, frozen=True):
     """A digest of the versions of the secrets with which it was healthy."""
     site_problem: str = ""
     """Why its site is not known to have served. The node's own decisions ignore this."""
-    site_requested: int = 0
+    site_failing_since: int = 0
+    has_site_failed: bool = False
+    """Whether the site's problem has outlasted its grace period."""
 
     @property
     def reported(self) -> ConfigOutcome:
         """Return the outcome for the report, where a passing health check alone is not `healthy`."""
-        is_unproven = self.site_problem and self.outcome.result is ConfigResult.HEALTHY
-        return replace(self.outcome, result=ConfigResult.UNKNOWN) if is_unproven else self.outcome
+        if not (self.site_problem and self.outcome.result is ConfigResult.HEALTHY):
+            return self.outcome
+        if self.has_site_failed:
+            return replace(self.outcome, result=ConfigResult.FAILED, reason=Reason.SITE_FAILING)
+        return replace(self.outcome, result=ConfigResult.UNKNOWN)
 
     def with_result(self, result: ConfigResult, now: int, reason: Reason | None = None) -> _LoggedConfig:
         if self.is_stable or self.outcome.result is result:
@@ -107,10 +108,10 @@ def record_outcomes(
     *,
     approval: int,
     now: int,
-) -> list[str]:
+) -> list[Condition]:
     """Record a pull's results for the services of the numbered `approval`. Raises OSError.
 
-    Return a remark for each healthy service whose site has not served.
+    Return a condition for each healthy service whose site has not served.
     """
     state, before, after = StateStore(root), _load(root), {}
     histories, bundle = state.run_histories(), state.accepted_name()
@@ -130,21 +131,21 @@ def record_outcomes(
                     unserved.append(id_)
         if log:
             after[module_of(id_)] = tuple(log[-MAX_OUTCOMES:])
-    due = [id_ for id_ in unserved if _is_site_due(after[module_of(id_)][-1], histories[id_], now)]
-    for id_, problem in _request_sites(state, runtime, filled, due).items():
+    failing: list[Condition] = []
+    for id_, problem in _request_sites(state, runtime, filled, sorted(unserved)).items():
         *earlier, last = after[module_of(id_)]
-        after[module_of(id_)] = (*earlier, replace(last, site_problem=problem, site_requested=now))
+        since = min(last.site_failing_since or now, now) if problem else 0
+        message = f"has not served its site since it changed: {problem}"
+        condition = escalate_overdue(Condition(id_, Reason.SITE_FAILING, message, since=since), now)
+        has_failed = condition.severity is Severity.FAILED
+        last = replace(last, site_problem=problem, site_failing_since=since, has_site_failed=has_failed)
+        after[module_of(id_)] = (*earlier, last)
+        if problem:
+            failing.append(condition)
     after |= _departed_logs(before, after)
     if after != before:
         root.write(_OUTCOMES, json.dumps(codec.encode(_OutcomeLog(after)), sort_keys=True).encode(), 0o600)
-    problems = {id_: after[module_of(id_)][-1].site_problem for id_ in sorted(unserved)}
-    return [f"{id_}: its site has not served since it changed: {why}" for id_, why in problems.items() if why]
-
-
-def _is_site_due(config: _LoggedConfig, history: RunHistory, now: int) -> bool:
-    """Return whether to request a site again. Each request changes the log, so a full pull follows it."""
-    is_recent = config.site_requested <= now < config.site_requested + _SITE_RETRY_SECONDS
-    return not is_recent or now - history.stands.since < _WARM_UP_SECONDS
+    return failing
 
 
 def _request_sites(
@@ -238,7 +239,7 @@ def _judge(
         if log[index].digest == history.stands.digest:
             healthy = log[index].with_result(ConfigResult.HEALTHY, now)
             if has_site and healthy.outcome.result is not log[index].outcome.result:
-                healthy = replace(healthy, site_problem="it has not been requested")
+                healthy = replace(healthy, site_problem="it has not been requested", site_failing_since=0)
             log[index] = replace(healthy, is_stable=healthy.is_stable or history.worked == bundle)
             return
 

@@ -19,6 +19,7 @@ _ROTATING, _STARTING, _CONNECTING = (
 )
 _STAGES = {
     Reason.AWAITS_PULL: "{subject} is fetching the deployment",
+    Reason.SITE_FAILING: _STARTING,
     Reason.TRANSFER_FAILED: "{subject} is preparing to transfer its data",
     **dict.fromkeys((Reason.ROTATING, Reason.CREDENTIAL_EXPOSED), _ROTATING),
     **dict.fromkeys(

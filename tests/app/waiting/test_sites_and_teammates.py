@@ -193,6 +193,21 @@ def test_a_request_decides_about_a_port_that_the_edge_cannot_reach(team, site, n
         assert (nodes.readings < 8) is (code == 502)
 
 
+def test_silence_does_not_end_a_sites_error(team, site, nodes):
+    site.side_effect = [answer(502), *[ConnectionRefusedError()] * 50]
+    done = gitmesh("sync", "shop", f"--repo={team.mesh}", "--format=json")
+    result = json.loads(done.stdout)
+    assert (done.exit_code, kinds(result)) == (1, ["site-error"])
+    assert [each["reason"] for each in result["status"]["causes"]] == ["site-failing"]
+
+
+def test_other_deployments_do_not_restart_a_sites_grace_period(team, site, nodes):
+    site.return_value = answer(502)
+    behind = reports(athens={"conditions": [waiting("athens", Reason.AWAITS_PULL)]})
+    nodes.report(*[reports(), reports(), behind] * 10)
+    assert gitmesh("sync", "shop", f"--repo={team.mesh}").exit_code == 1 and nodes.readings < 10
+
+
 def test_a_site_without_a_route_costs_one_timeout(team, site, nodes):
     site.side_effect = TimeoutError
     nodes.report(replace(reports(), vault=""))

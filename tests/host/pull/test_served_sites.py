@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.app.status.mesh_status import collect_status
+from gitmesh.assess.overview import Overview
 from gitmesh.core.model.health import HttpCheck
 from gitmesh.host.pull.steps import apply
 from gitmesh.host.runtimes.container_probe import probe_site
@@ -92,27 +93,33 @@ def test_rollback_skips_configurations_that_never_served(world, site):
 
     assert results(world) == ["healthy", "unknown", "unknown"]
     assert [each["outcome"] for each in run(world, "history", "web")["history"]].count("healthy") == 1
-    node = athens(world)
-    assert any("HTTP 502" in each for each in node.remarks["web@athens"])
-    assert not [each for each in node.conditions if each.subject == "web@athens"]
     assert run(world, "rollback", "web", "--yes")["rollback"]["to"] == served
 
 
-def test_requests_are_bounded_and_end_with_the_first_success(world, site):
-    def requests_after(seconds):
+def test_a_site_fails_after_its_grace_period_and_until_its_first_success(world, site):
+    def pull_after(seconds):
         site.requests.clear()
-        world.pull("athens", world.pass_time(seconds))
-        return site.requests
+        assert not [
+            each for each in world.pull("athens", world.pass_time(seconds)).failed if "web" in str(each)
+        ]
+        overview = Overview.of(collect_status(world.mesh))
+        return overview, [each for each in overview.causes if each.condition.subject == "web@athens"]
 
     site.status = 502
     release(world, "slow")
-    assert requests_after(60) == [("web.example.org", "/")]
-    assert requests_after(600) == []
+    assert pull_after(20)[0].states["web@athens"] == "waiting"
+    overview, (cause,) = pull_after(700)
+    assert site.requests == [("web.example.org", "/")]
+    assert (cause.condition.reason, overview.states["web@athens"]) == ("site-failing", "failed")
+    assert [each.command.split()[1] for each in overview.commands_for(cause)] == ["logs", "rollback"]
+    assert gitmesh("status", "web", "--repo", str(world.mesh)).exit_code == 1
+    (entry,) = run(world, "history", "web")["history"]
+    assert (entry["outcome"], entry["reason"]) == ("failed", "site-failing")
+
     site.status = 200
-    assert len(requests_after(3600)) == 1
-    assert results(world) == ["healthy"]
-    assert not any("HTTP 502" in each for each in athens(world).remarks.get("web@athens", ()))
-    assert requests_after(3600) == []
+    assert (pull_after(60)[1], results(world)) == ([], ["healthy"])
+    pull_after(3600)
+    assert site.requests == []
 
 
 def test_an_upgrade_keeps_earlier_outcomes(world, site):

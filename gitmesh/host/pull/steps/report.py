@@ -129,7 +129,8 @@ def _record_outcomes(node: LocalNode, work: StepResults, result: PullResult) -> 
     filled, approval = work.admitted.declaration, work.admitted.bundle.verified.approval.seq
     summary, runtime = work.applied.summary, work.applied.runtime
     with suppress(OSError):  # a full disk must not prevent the report
-        result.remarks += record_outcomes(
+        # These stay out of `result.failed`, which decides about rollouts and the pull's exit code.
+        result.conditions += record_outcomes(
             node.root, filled, summary, result.conditions, runtime, approval=approval, now=node.now
         )
 
