@@ -16,11 +16,14 @@ from gitmesh.app.publish.publisher import MeshChange, as_edit, files_on_disk, pu
 from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.publish.titles import describe_edits, describe_new_images
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.local_git import committed_bytes
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.ids import assignment_of, module_of
+from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.preview import PREVIEW_PURGE_PREFIX
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.git.tree import open_tree, unadded_files
+from gitmesh.repo.yaml.document import read
 from gitmesh.text.safe import safe
 
 _SERVICE_FOLDERS = (
@@ -31,6 +34,7 @@ _SERVICE_FOLDERS = (
     "handed/",
     f"purges.d/{PREVIEW_PURGE_PREFIX}",
 )
+_ROTATION_FILES = ("rotations.yaml", "rotations.d/")
 
 
 def check_separable(clone: OperatorClone, log: WriteLog, other_work: set[str]) -> None:
@@ -96,25 +100,42 @@ def _describe_edits(clone: OperatorClone, paths: Collection[str]) -> str:
     return describe_edits(clone.folder, paths) + (f" ({images})" if images else "")
 
 
-def affected_services(clone: OperatorClone, paths: Collection[str]) -> list[str]:
-    """Return the services that HEAD changes by editing `paths`, or [] if the whole mesh is concerned."""
-    if not paths or not all(path.startswith(_SERVICE_FOLDERS) for path in paths):
+def affected_services(clone: OperatorClone, paths: Collection[str], base: str = "HEAD^") -> list[str]:
+    """Return the services that the edits of `paths` since `base` change, or [] for the whole mesh."""
+    rotates = any(path.startswith(_ROTATION_FILES) for path in paths)
+    others = {path for path in paths if not path.startswith((*_SERVICE_FOLDERS, *_ROTATION_FILES))}
+    if others == {"mesh.yaml"} and _settings_at(clone, base) == _settings_at(clone, "HEAD"):
+        others = set()
+    if not paths or others:
         return []
     # Imported late, so that it loads while the git host deploys.
     from gitmesh.app.checks.plan import UnresolvedCommitError, plan_checkout
 
     try:
-        change = plan_checkout(open_mesh(clone.folder, "HEAD"), "HEAD^")
+        change = plan_checkout(open_mesh(clone.folder, "HEAD"), base)
     except UnresolvedCommitError:  # the commit fixes a refused main, so it releases earlier changes too
         return []
+    if rotates and not change.plan.secrets:  # an abandoned rotation has no plan
+        return []
+    concerned = set(change.plan.affected)
+    for secret in change.plan.secrets if rotates else ():
+        concerned.update(filter(None, (assignment_of(secret.step.subject), secret.applier, *secret.readers)))
     assignments = {**change.base.mesh.assignments, **change.head.mesh.assignments}
     # Previews follow their module, but a broken one must not fail that module's release.
     awaited = {id_ for id_, each in assignments.items() if not each.disposable or each.at.file in paths}
     # The name of a service also selects its replicas, including those that the commit removes.
     sides = (*change.base.mesh.assignments.values(), *change.head.mesh.assignments.values())
     replicated = {each.module for each in sides if each.replicas}
-    affected = (id_ for id_ in change.plan.affected if id_ in awaited or module_of(id_) in replicated)
+    affected = (id_ for id_ in concerned if id_ in awaited or module_of(id_) in replicated)
     return sorted({module_of(id_) if module_of(id_) in replicated else id_ for id_ in affected})
+
+
+def _settings_at(clone: OperatorClone, commit: str) -> Json:
+    """Return mesh.yaml without `allow.drop`, which only confirms the removals of its own commit."""
+    settings, _ = read("mesh.yaml", committed_bytes(clone.folder, commit, "mesh.yaml") or b"")
+    if not isinstance(settings, dict) or not isinstance(allowed := settings.get("allow") or {}, dict):
+        return settings
+    return {**settings, "allow": {key: value for key, value in allowed.items() if key != "drop"}}
 
 
 def uncommitted_mesh_files(clone: OperatorClone) -> set[str]:

@@ -42,19 +42,20 @@ def sync(names: Sequence[str], commit: bool, wait: int, repo: Path | None, form:
     reports it and continues with the others. Ctrl-C stops only the wait.
 
     Pass the NAME of a node, module or assignment to ignore problems elsewhere. Other nodes still apply main
-    on their timers.
+    on their timers. If mesh.yaml sets `ask-to-deploy`, --commit waits only for the services that it changes.
 
     Exits with 0 if everything is healthy, 3 if main is refused, 75 if the deployment has expired or fails
     verification, and otherwise 1.
     """
-    from gitmesh.cli.output.published import publish_and_print
+    from gitmesh.cli.output.published import publish_and_sync
     from gitmesh.cli.output.sync import sync_with_progress
 
     with report_errors_as(form):
         if not commit:
             reason = "without --commit, `sync` pushes nothing; to preview main, run `gitmesh plan`"
             change_options().refuse({"--dry-run": reason, "--pr": reason})
-        proposed = publish_and_print(repo, form) if commit else None
-        output = proposed or sync_with_progress(repo, names, wait, pushed=commit)
+        output = (
+            publish_and_sync(repo, form, names, wait) if commit else sync_with_progress(repo, names, wait)
+        )
     click.echo(json.dumps(output.document) if form == "json" else output.text)
     sys.exit(output.exit_code)

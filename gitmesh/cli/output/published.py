@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
@@ -9,20 +10,26 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from gitmesh.app.publish.commit_check import CommitRefusedError
-from gitmesh.app.publish.edit_scope import publish_all_changes
+from gitmesh.app.publish.edit_scope import affected_services, publish_all_changes
 from gitmesh.app.publish.pull_requests import PushedBranch
+from gitmesh.app.waiting.pushed_change import main_before
 from gitmesh.app.workspace.checkout import open_settings
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.assess.gaps import GapKind
+from gitmesh.assess.verdict import ChangeState, Outcome
+from gitmesh.cli.output import sync
 from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.refusals import exit_refused
 from gitmesh.cli.output.sync import SyncOutput
 from gitmesh.text.safe import safe
+from gitmesh.text.wording import join_with_and
 
 _EXIT_AWAITS_MERGE = 75
+_MAY_CONCERN_OTHERS = (Outcome.FAILED, Outcome.INCOMPLETE, Outcome.TIMED_OUT)
 
 
-def publish_and_print(repo: Path | None, form: str) -> SyncOutput | None:
-    """Publish all of the clone's changes. Return the outcome if they await a merge, and exit if refused."""
+def publish_and_sync(repo: Path | None, form: str, names: Sequence[str], minutes: int) -> SyncOutput:
+    """Publish all of the clone's changes, and wait for them unless they await a merge. Exit if refused."""
     clone = OperatorClone(open_settings(repo).folder)
     try:
         paths, proposal = publish_all_changes(clone, pull_request=change_options().pr)
@@ -33,7 +40,30 @@ def publish_and_print(repo: Path | None, form: str) -> SyncOutput | None:
     if change_options().pr:  # the pull request is the requested result
         unchanged = SyncOutput("no files changed, so nothing was pushed", {"v": 1, "result": "unchanged"}, 0)
         return replace(awaiting_merge(clone, proposal), exit_code=0) if proposal else unchanged
-    return awaiting_merge(clone, proposal) if proposal else None
+    if proposal:
+        return awaiting_merge(clone, proposal)
+    if names or not paths:
+        return sync.sync_with_progress(repo, names, minutes, pushed=True)
+    if open_settings(repo).mesh.ask_to_deploy:
+        return sync.sync_with_progress(repo, _pushed_services(clone, paths), minutes, judges_change=True)
+
+    whole = sync.sync_with_progress(repo, (), minutes, pushed=True)
+    is_superseded = whole.document.get("verdict") is ChangeState.SUPERSEDED
+    is_unclear = whole.document.get("result") in _MAY_CONCERN_OTHERS and not is_superseded
+    if is_unclear and form == "text" and (services := _pushed_services(clone, paths)):
+        own = sync.sync_with_progress(repo, services, 0, judges_change=True)
+        return replace(whole, text=f"{whole.text}\n{safe(_describe_own_change(own, services))}")
+    return whole
+
+
+def _pushed_services(clone: OperatorClone, paths: Sequence[str]) -> list[str]:
+    return affected_services(clone, paths, main_before(clone.folder, clone.head()))
+
+
+def _describe_own_change(own: SyncOutput, services: Sequence[str]) -> str:
+    if broken := [each.subject for each in own.gaps if each.kind is GapKind.SITE_ERROR]:
+        return f"your change is deployed, but the site of {join_with_and(broken)} fails"
+    return f"your change to {join_with_and(services)} is {'not done' if own.exit_code else 'deployed'}"
 
 
 def awaiting_merge(clone: OperatorClone, proposal: PushedBranch) -> SyncOutput:

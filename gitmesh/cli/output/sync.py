@@ -14,7 +14,7 @@ from gitmesh.app.waiting.pushed_change import REVIEW_LATER_COMMITS
 from gitmesh.app.waiting.sync import SyncRequest, sync_mesh
 from gitmesh.assess.causes import preview_of
 from gitmesh.assess.expectation import SiteAnswer
-from gitmesh.assess.gaps import GapKind
+from gitmesh.assess.gaps import Gap, GapKind
 from gitmesh.assess.serving import serving_versions
 from gitmesh.assess.verdict import ChangeState, ChangeVerdict, Outcome
 from gitmesh.cli.output.progress import command_progress
@@ -45,6 +45,7 @@ class SyncOutput(Struct, frozen=True):
     text: str
     document: dict[str, object]
     exit_code: int
+    gaps: Sequence[Gap] = ()
 
 
 def sync_with_progress(
@@ -88,7 +89,7 @@ def sync_with_progress(
         "unverified_sites": verdict.unverified,
     }
     text = f"{describe_wait(verdict, repo, stdout_screen())}\n{_conclusion(verdict)}"
-    return SyncOutput(text, document, _EXIT_CODES.get(verdict.outcome, 1))
+    return SyncOutput(text, document, _EXIT_CODES.get(verdict.outcome, 1), verdict.gaps)
 
 
 def _conclusion(verdict: ChangeVerdict) -> str:

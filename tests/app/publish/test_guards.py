@@ -329,5 +329,9 @@ def test_the_wait_covers_every_service_that_a_commit_may_affect(team):
     module = "modules/caddy/module.yaml"
     both = awaited({GITEA: WORKERS, module: FILES[module].replace("2.10", "2.11")})
     assert both == ["caddy@delphi", "gitea@athens"]
+    allowed = {"mesh.yaml": FILES["mesh.yaml"] + "allow: {drop: [athens]}\n"}
+    assert "gitea@athens" in awaited({GITEA: None, **allowed})
+    team.commit({GITEA: WORKERS, "mesh.yaml": FILES["mesh.yaml"]})
+    assert awaited({GITEA: FILES[GITEA], "mesh.yaml": FILES["mesh.yaml"] + "gitmesh: '0.5.0'\n"}) == []
     team.commit(BROKEN)
     assert awaited(dict.fromkeys(BROKEN)) == []

@@ -208,6 +208,29 @@ def test_other_deployments_do_not_restart_a_sites_grace_period(team, site, nodes
     assert gitmesh("sync", "shop", f"--repo={team.mesh}").exit_code == 1 and nodes.readings < 10
 
 
+@pytest.mark.parametrize("opted_in", [False, True])
+@pytest.mark.parametrize("response", [200, 502])
+def test_sync_commit_judges_its_own_change_beside_another_failure(team, site, nodes, opted_in, response):
+    if opted_in:
+        team.teammate_pushes(
+            {"mesh.yaml": MESH["mesh.yaml"].replace("0.5.0", "0.6.0") + "ask-to-deploy: true\n"}
+        )
+    write_mesh(team.mesh, {MODULE: module(NEW)})
+    site.return_value = answer(response)
+    nodes.report(reports(athens={"conditions": [failed("gitea@athens", Reason.UNHEALTHY)]}))
+    done = gitmesh("sync", "--commit", f"--repo={team.mesh}")
+    assert done.exit_code == (0 if opted_in and response == 200 else 1), done.output
+    assert (f"the site of {SHOP} fails" in done.stdout) is (response == 502)
+    assert {each.args[0] for each in site.call_args_list} == {HOST}
+
+
+def test_a_rotation_awaits_only_its_consumer_and_provider(team, site, nodes):
+    nodes.report(reports(athens={"conditions": [failed(SHOP, Reason.UNHEALTHY)]}))
+    done = gitmesh("rotate", "gitea.database", "--yes", "--sync", f"--repo={team.mesh}", "--format=json")
+    assert set(json.loads(done.stdout)["sync"]["serving"]) == {"gitea@athens", "postgres@sparta"}
+    assert done.exit_code == 0
+
+
 def test_a_site_without_a_route_costs_one_timeout(team, site, nodes):
     site.side_effect = TimeoutError
     nodes.report(replace(reports(), vault=""))
