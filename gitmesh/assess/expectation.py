@@ -67,6 +67,8 @@ class Expectation(Struct, frozen=True, kw_only=True):
     fixed_by: int = 0
     awaits_timers: bool = True
     """Whether to wait for an unreachable node's own pull, and beyond what is usual for any other step."""
+    awaits_reporting_nodes: bool = False
+    """Whether, without `awaits_timers`, to wait for an unreachable node's own pull while it still reports."""
 
 
 class SiteAnswer(StrEnum):

@@ -191,7 +191,7 @@ def _is_in_progress(verdict: ChangeVerdict) -> bool:
     """Return whether a node or a probe can still change the verdict."""
     broken = [each.subject for each in verdict.gaps_of(GapKind.SITE_ERROR)]
     conditions = [each for each in verdict.selection.conditions if not _is_doubted(each, broken)]
-    skipped = () if verdict.expected.awaits_timers else verdict.evidence.unreachable
+    skipped = () if verdict.expected.awaits_timers else _given_up(verdict)
     waits = [
         each
         for each in conditions
@@ -204,6 +204,13 @@ def _is_in_progress(verdict: ChangeVerdict) -> bool:
         held = {each.key for each in waits if each.reason is Reason.AWAITS_ROLLOUT and "@" in each.subject}
         waits = [each for each in waits if each.reason is not Reason.ROTATING and each.key not in held]
     return bool(waits or verdict.evidence.awaited or verdict.gaps_of(GapKind.SITE_UNPROBED))
+
+
+def _given_up(verdict: ChangeVerdict) -> set[str]:
+    """Return the unreachable nodes whose timers are not awaited."""
+    nodes = verdict.status.nodes if verdict.expected.awaits_reporting_nodes else ()
+    reporting = {each.node for each in nodes if each.age is not None and not (each.silent or each.paused)}
+    return verdict.evidence.unreachable.keys() - reporting
 
 
 def _is_failure(condition: Condition, verdict: ChangeVerdict) -> bool:
@@ -219,7 +226,7 @@ def _is_blocked(verdict: ChangeVerdict) -> bool:
     if verdict.expected.awaits_timers:
         return False
     nodes = {subject_node(each.subject) for each in verdict.gaps}
-    return bool(verdict.selection.causes) or nodes.issubset(verdict.evidence.unreachable)
+    return bool(verdict.selection.causes) or nodes.issubset(_given_up(verdict))
 
 
 def _has_paused(verdict: ChangeVerdict) -> bool:

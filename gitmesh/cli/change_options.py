@@ -8,6 +8,7 @@ from functools import wraps
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from gitmesh.cli.options import Command, format_option, repo_option
 from gitmesh.cli.output.given_options import META_KEY, ChangeOptions, change_options
@@ -35,6 +36,8 @@ def edit_options(
     def run(command: Command, arguments: dict[str, Any]) -> None:
         from gitmesh.cli.edit_command import EditCommand  # imported late to keep --help fast
 
+        source = click.get_current_context().get_parameter_source("wait")
+        change_options().is_patient = source is ParameterSource.COMMANDLINE
         EditCommand(command, arguments, enrols.format_map(arguments), change_options()).start()
 
     wait = _wait_option(SHARED_HELP["wait"], 15, 1)

@@ -43,6 +43,7 @@ class SyncRequest(Struct, frozen=True, kw_only=True):
     paused: str = ""
     """A node that main is meant to pause."""
     tolerates_earlier: bool = False
+    awaits_reporting_nodes: bool = False
 
 
 def sync_mesh(
@@ -86,6 +87,7 @@ def _expect(checkout: Checkout, request: SyncRequest) -> tuple[Expectation, dict
         sites=expect_sites(sites),
         paused=request.paused,
         awaits_timers=False,
+        awaits_reporting_nodes=request.awaits_reporting_nodes,
     )
     if request.tolerates_earlier:
         expected = tolerating_earlier_failures(expected, main.mesh)

@@ -24,6 +24,8 @@ class ChangeOptions(Struct):
     form: str = "text"
     reviews: bool = False
     """Whether the command shows its plan and asks about it, instead of asking questions of its own."""
+    is_patient: bool = False
+    """Whether an editing command was given --wait, so that it also waits for nodes that SSH cannot reach."""
     has_concern: bool = False
     """Whether the command has left a confirmation to that question, which --sync then does not answer."""
     extra_json: dict[str, object] = field(default_factory=dict)

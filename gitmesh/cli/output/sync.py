@@ -17,6 +17,7 @@ from gitmesh.assess.expectation import SiteAnswer
 from gitmesh.assess.gaps import Gap, GapKind
 from gitmesh.assess.serving import serving_versions
 from gitmesh.assess.verdict import ChangeState, ChangeVerdict, Outcome
+from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.screen import stdout_screen
 from gitmesh.core.model.condition import Condition, Reason
@@ -69,6 +70,7 @@ def sync_with_progress(
         image=image,
         paused=paused,
         tolerates_earlier=judges_change,
+        awaits_reporting_nodes=change_options().reviews or change_options().is_patient,
     )
     try:
         verdict = sync_mesh(repo, request, minutes, command_progress().update)

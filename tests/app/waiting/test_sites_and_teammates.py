@@ -231,6 +231,14 @@ def test_a_rotation_awaits_only_its_consumer_and_provider(team, site, nodes):
     assert done.exit_code == 0
 
 
+@pytest.mark.parametrize(("options", "result"), [([], "incomplete"), (["--wait=15"], "healthy")])
+def test_an_explicit_wait_outlasts_the_timer_of_a_node_without_ssh(team, site, nodes, options, result):
+    behind = reports(athens={"conditions": [waiting("athens", Reason.AWAITS_PULL)], "seq": 1})
+    nodes.report(*[behind] * 5, reports(), offline=["athens", "delphi"])
+    done = gitmesh("set", "shop", "title=Sale", "--sync", *options, f"--repo={team.mesh}", "--format=json")
+    assert json.loads(done.stdout)["sync"]["result"] == result
+
+
 def test_a_site_without_a_route_costs_one_timeout(team, site, nodes):
     site.side_effect = TimeoutError
     nodes.report(replace(reports(), vault=""))
