@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Collection, Hashable, Iterator
 from time import monotonic
 from typing import TypeVar
 
 from gitmesh.app.remote.waker import Waker
+from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.host.node.enrolment import START_PULL
 from gitmesh.repo.git.run import RemoteError
 
@@ -15,9 +16,15 @@ _Reading = TypeVar("_Reading")
 
 
 class Poller:
-    """Paces a wait of up to `minutes`. `on_waiting` receives connection problems and switches repeatedly."""
+    """Paces a wait of up to `minutes`. `on_waiting` receives connection problems and switches repeatedly.
 
-    def __init__(self, waker: Waker, minutes: float, on_waiting: Callable[[str], None]) -> None:
+    If there are `names` of nodes, modules or assignments, only their switches are reported.
+    """
+
+    def __init__(
+        self, waker: Waker, minutes: float, on_waiting: Callable[[str], None], names: Collection[str] = ()
+    ) -> None:
+        self._names = {module_of(each) if "@" in each else each for each in names}  # a lead has replicas
         self._waker, self._seconds, self._on_waiting = waker, 60 * minutes, on_waiting
         self._began, self._is_hurried = monotonic(), False
         self._seen_inputs: set[tuple[str, Hashable]] = set()
@@ -80,4 +87,5 @@ class Poller:
 
     def _report_switches(self) -> None:
         for id_ in list(self._waker.switched):
-            self._on_waiting(f"{id_}: traffic has switched to the new containers")
+            if not self._names or self._names & {module_of(id_), node_of(id_)}:
+                self._on_waiting(f"{id_}: traffic has switched to the new containers")

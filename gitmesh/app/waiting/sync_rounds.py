@@ -79,7 +79,7 @@ def sync_rounds(
         read_status = polling.read_status or status_reader(checkout.folder, inboxes=True)
         if minutes:
             follow_hook(waker, checkout, expected.names, _HOOK_SECONDS)
-        poller = Poller(waker, minutes, on_waiting)
+        poller = Poller(waker, minutes, on_waiting, expected.names or expected.services)
         # In this order, the status includes the reports of all finished pulls.
         for finished, status in poller.readings(lambda: (dict(waker.finished), read_status())):
             finished.update(_timely_early_pulls(status, finished))

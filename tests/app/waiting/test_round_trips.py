@@ -266,6 +266,13 @@ def test_record_is_fetched_again_only_to_confirm_a_refusal(
     assert fetch.call_count == 1
 
 
+def test_a_wait_shows_only_the_switches_of_its_own_services() -> None:
+    waker = Mock(busy=(), unreachable={}, switched=["api@athens", "shop@athens", "shop@sparta"])
+    lines: list[str] = []
+    next(Poller(waker, 1, lines.append, ["shop@athens"]).readings(list))
+    assert [each.partition(":")[0] for each in lines] == ["shop@athens", "shop@sparta"]
+
+
 def test_pull_that_ends_during_a_reading_is_not_repeated_before_the_next() -> None:
     waker = Mock(busy={"delphi"}, unreachable={}, switched=[])
     poller = Poller(waker, 1, print)
