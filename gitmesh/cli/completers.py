@@ -260,7 +260,7 @@ def revisions(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[s
     from gitmesh.repo.git.run import environment, git_command_for
 
     try:
-        where = git_command_for(ctx.params.get("repo") or find_default_mesh() or Path())
+        where = git_command_for(Path(ctx.params.get("repo") or find_default_mesh() or "."))
     except CommandError:
         return []
     asked = ("for-each-ref", "--format=%(refname:short)", "refs/heads", "refs/remotes", "refs/tags")
