@@ -28,7 +28,7 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.publish.last_edit import LastEdit, is_last_edit, redoing, remember_edit, uncommitted_edit
 from gitmesh.app.publish.titles import describe_files
-from gitmesh.app.workspace.checkout import Checkout, open_mesh, open_settings
+from gitmesh.app.workspace.checkout import open_mesh, open_settings
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli.options import Command
@@ -122,6 +122,7 @@ class EditCommand(Struct, frozen=True):
         from gitmesh.app.publish.publisher import review_change, reviewing
 
         clone = OperatorClone(open_settings(self.arguments["repo"]).folder)
+        base, obstacle = _base_for_offer(clone)  # first, so that the edit starts from teammates' changes
         other_work = _uncommitted_paths(clone) - {self.node_file}
         log = self._run()
         title, paths = _commit_title(log), set(log.after)
@@ -132,7 +133,9 @@ class EditCommand(Struct, frozen=True):
             return
 
         edited = open_mesh(clone.folder, quiet=True)
-        if (base := _base_for_offer(clone, edited)) is None:
+        if obstacle:
+            warn(safe(f"warning: the edit cannot be deployed now: {obstacle}"))
+        if base is None or not can_publish(edited):
             print_plan(plan_change(edited.with_files(log.before), log.after))
             click.echo(next_step(edited, [(path, "added") for path in paths]))
             return
@@ -288,15 +291,16 @@ def _uncommitted_paths(clone: OperatorClone) -> set[str]:
     return clone.uncommitted() if git_output(clone.folder, "rev-parse", "--verify", "HEAD") else set()
 
 
-def _base_for_offer(clone: OperatorClone, edited: Checkout) -> Base | None:
-    """Update the clone, or return None if it cannot publish now. An edit must also work offline."""
+def _base_for_offer(clone: OperatorClone) -> tuple[Base | None, str]:
+    """Update the clone, or return what prevents that. An edit must also work offline."""
     from gitmesh.app.publish.base import prepare_clone
 
+    if not git_output(clone.folder, "rev-parse", "--verify", "--quiet", "origin/main"):
+        return None, ""
     try:
-        return prepare_clone(clone, with_commits=True) if can_publish(edited) else None
+        return prepare_clone(clone, with_commits=True), ""
     except CommandError as error:
-        warn(safe(f"warning: the edit cannot be deployed now: {' '.join(error.message.split())}"))
-        return None
+        return None, " ".join(error.message.split())
 
 
 def _commit_title(log: WriteLog) -> str:

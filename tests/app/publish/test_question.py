@@ -104,6 +104,14 @@ def test_a_credential_is_neither_shown_nor_offered(asked):
     assert "Tulip" not in asked.output and "secret-exposed" in asked.output
 
 
+def test_an_edit_starts_from_a_teammates_change(asked):
+    asked.world.edit(ASSIGNMENT, ["values"], {"env.A": "theirs"})
+    asked.world.commit_push()
+    git(asked.world.mesh, "reset", "-q", "--hard", "start")
+    assert run(asked, SET, "y") == 1 and "theirs → b" in asked.output
+    assert uncommitted(asked) == []
+
+
 def test_an_edit_works_offline(asked):
     git(asked.world.mesh, "remote", "set-url", "origin", str(asked.world.folder / "gone"))
     assert run(asked, SET) == 0 and "(not set) → b" in asked.output
