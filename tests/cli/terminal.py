@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import termios
+import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -19,6 +20,12 @@ def _take_terminal():
     """Make standard input the controlling terminal, so that Ctrl-C becomes a signal."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # a test run in the background ignores it
     fcntl.ioctl(0, termios.TIOCSCTTY, 0)
+
+
+def _await_sleep(pid: int):
+    """Python misses a Ctrl-C that arrives between its prompt and its read, until the read returns."""
+    while Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "R":
+        time.sleep(0.01)
 
 
 def run_on_terminal(folder: Path, *arguments: str, question: bytes, given: bytes) -> tuple[int, str]:
@@ -34,6 +41,7 @@ def run_on_terminal(folder: Path, *arguments: str, question: bytes, given: bytes
         while part := os.read(ours, 4096):
             said += part
             if question in said and not typed:
+                _await_sleep(running.pid)
                 typed = os.write(ours, given) > 0
     os.close(ours)
     assert typed, said.decode()
