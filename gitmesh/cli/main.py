@@ -196,7 +196,7 @@ _SHELL = ("to open a shell in a container", "gitmesh exec NAME")
 _SHOW = ("to show the settings that a service runs with", "gitmesh show NAME")
 _VARIABLES = (
     ("to list a service's settings", "gitmesh set NAME"),
-    ("to set an environment variable", "gitmesh set NAME env.KEY=VALUE"),
+    ("to set an environment variable", "gitmesh set NAME env.KEY VALUE"),
     *_SECRETS[:2],
     _SHOW,
 )
@@ -253,7 +253,7 @@ HINTS: dict[str, Sequence[tuple[str, str]]] = {
     ],
     "scale": [
         ("to change a service's limits", "gitmesh set NAME limits.memory=1g limits.cpus=2"),
-        ("to run more copies on other nodes", "gitmesh set NAME replicas=NODE,NODE"),
+        ("to run more copies on other nodes", "gitmesh set NAME replicas NODE,NODE"),
     ],
     "secret": _SECRETS,
     "secrets": _SECRETS,

@@ -42,7 +42,7 @@ def omitted_setting_notes(mesh: Mesh, id_: str) -> list[str]:
         return []
     return [
         f"{added.module} does not inherit production's {', '.join(sorted(omitted))}; "
-        f"to set one: gitmesh set {id_} KEY=VALUE, or KEY --secret"
+        f"to set one: gitmesh set {id_} KEY VALUE, or KEY --secret"
     ]
 
 

@@ -178,7 +178,7 @@ def set_default_names(draft: AssignmentDraft, id_: str) -> list[str]:
     for key, name in (default_names(mesh, assignment) if assignment else {}).items():
         if not draft.has_entry("values", key):
             draft.put(["values", key], name)
-            notes.append(f"the public host name is {name}; to change it: gitmesh set {id_} {key}=NAME")
+            notes.append(f"the public host name is {name}; to change it: gitmesh set {id_} {key} NAME")
     return notes
 
 

@@ -310,14 +310,14 @@ def set_shared_value(
     _check_label(mesh, label)
     check_environment_name(environment)
     if is_connection_key(definition, key):
-        raise UsageError(f"`{key}` belongs in an assignment or a spread", f"gitmesh set {module} {key}=VALUE")
+        raise UsageError(f"`{key}` belongs in an assignment or a spread", f"gitmesh set {module} {key} VALUE")
     if "." in key and not setting_key(definition, key):
         check_setting_key(mesh, definition, key)
-        raise UsageError(f"`{key}` can only be set per assignment", f"gitmesh set {module} {key}=VALUE")
+        raise UsageError(f"`{key}` can only be set per assignment", f"gitmesh set {module} {key} VALUE")
     if definition.derived_from:
         raise UsageError(
             f"`{module}` is an instance, and shared values belong to its module `{definition.derived_from}`",
-            f"gitmesh set {module} {key}=VALUE  # for this instance only",
+            f"gitmesh set {module} {key} VALUE  # for this instance only",
         )
     path = f"values/{module}.yaml"
     draft = AssignmentDraft(checkout, path, checkout.files.get(path, b""))

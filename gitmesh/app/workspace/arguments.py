@@ -308,7 +308,7 @@ def _setting_schema(mesh: Mesh, module: Module, key: str) -> Schema:
     if key == "replicas":
         raise UsageError(
             "`replicas` lists the nodes that run more copies of one service",
-            f"gitmesh set {module.name} replicas=NODE,NODE",
+            f"gitmesh set {module.name} replicas NODE,NODE",
         )
     if key == "isolation":
         raise UsageError("`isolation` applies to the whole mesh; set it in mesh.yaml")

@@ -294,7 +294,7 @@ def _parse_values(words: tuple[str, ...], *, unset: bool, secret: bool) -> dict[
             raise UsageError(
                 "pass either KEY=VALUE pairs, or one KEY with its VALUE or --unset\n"
                 f"put no spaces around `=`, and quote a value that contains spaces\n{_FROM_FILE}",
-                "gitmesh set NAME KEY=VALUE",
+                "gitmesh set NAME KEY VALUE",
             )
         if key in values:
             raise UsageError("the same KEY was given twice\nto set a list, separate its items with commas")

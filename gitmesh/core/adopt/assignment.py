@@ -320,7 +320,7 @@ def _hostname_change_notes(
         if (name := str(existing.values.get(key, ""))) not in settings_text:
             yield (
                 f"the service will be reachable at {name}, but its data may still link to an earlier host "
-                f"name; to keep that name, run: gitmesh set {existing.id} {key}=VALUE"
+                f"name; to keep that name, run: gitmesh set {existing.id} {key} VALUE"
             )
 
 
