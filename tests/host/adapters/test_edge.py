@@ -96,7 +96,7 @@ def test_route_is_rendered_as_caddy_config() -> None:
     assert build_route(BACKEND, consumer_with(name="Git.Exämple.ORG.")) == {
         "match": [{"host": ["git.xn--exmple-cua.org"]}],
         "handle": [
-            *[ANY] * 3,
+            *[ANY] * 4,
             {
                 "handler": "reverse_proxy",
                 "upstreams": [{"dial": "10.7.0.11:31004"}],
