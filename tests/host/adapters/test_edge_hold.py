@@ -136,12 +136,12 @@ def test_request_waits_while_packets_are_dropped(site: Site) -> None:
 
 
 def test_route_holds_requests_for_a_minute(site: Site) -> None:
-    path = f"/id/gitmesh-{site.app.as_}/handle/3/load_balancing/try_duration"
+    path = f"/id/gitmesh-{site.app.as_}/handle/4/load_balancing/try_duration"
     assert "60s" in str(admin_request(site.bench, "GET", path))
 
 
 def test_older_route_gains_a_bounded_hold(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    admin_request(site.bench, "DELETE", f"/id/gitmesh-{site.app.as_}/handle/3/load_balancing")
+    admin_request(site.bench, "DELETE", f"/id/gitmesh-{site.app.as_}/handle/4/load_balancing")
     monkeypatch.setattr(edge_site, "HOLD_SECONDS", 1)
     site.route()
     status = site.send("GET")

@@ -201,9 +201,9 @@ def test_throughput(edge: Edge, ports: dict[str, int], method: str) -> None:
         edge.route("start-first", upstream=upstream, start_first_ports=[ports["http"]]),
         edge.route("no-keep-alive", upstream=upstream),
     )
-    keep_alive = "/id/gitmesh-no-keep-alive/handle/3/transport/keep_alive"
+    keep_alive = "/id/gitmesh-no-keep-alive/handle/4/transport/keep_alive"
     admin_request(edge.bench, "POST", keep_alive, {"enabled": False})
-    retry_match = "/id/gitmesh-stop-first/handle/3/load_balancing/retry_match"
+    retry_match = "/id/gitmesh-stop-first/handle/4/load_balancing/retry_match"
     admin_request(edge.bench, "PATCH", retry_match, [{"method": ["GET", "HEAD", "OPTIONS"]}])  # as in 0.3.0
     rates: dict[str, list[float]] = {"stop-first": [], "start-first": [], "no-keep-alive": []}
     for _ in range(5):
