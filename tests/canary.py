@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from io import FileIO
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -148,15 +149,15 @@ def planted_reason(path: str) -> str | None:
 # --- Files and repositories ---
 
 
-def search(folder: Path) -> list[Leak]:
-    """Return the leaks in all files and git objects under `folder`.
+def search(folder: Path, parts: Iterable[Path] | None = None) -> list[Leak]:
+    """Return the leaks in all files and git objects under `folder`, or only under these `parts` of it.
 
     A run leaves thousands of copies of a few meshes, so results are cached by content, and paths are strings.
     """
     found: list[Leak] = []
     clean_objects: set[int] = set()
     clean_packs: set[int] = set()
-    for where, names, files in os.walk(folder):
+    for where, names, files in chain.from_iterable(map(os.walk, [folder] if parts is None else parts)):
         names.sort()
         if _LOOSE_FOLDER.search(where):
             found += _in_loose_objects(folder, where, files, clean_objects)

@@ -46,6 +46,8 @@ WITHOUT_SHORTCUTS = (
 """Tests of git and of the loader. Like smoke tests, they start git for each query and load each module."""
 
 WATCH = canary.LeakDetector()
+_USED_FOLDERS: set[Path] = set()
+"""The `tmp_path` of each test since the last test file ended."""
 
 # Deadlines would fail on a busy machine. Examples are fixed so that results are reproducible, except under
 # `./dev soak`.
@@ -67,6 +69,10 @@ GITCONFIG = """\
 [advice]
     detachedHead = false
 """
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--discard-files", action="store_true", help="empty each tmp_path after its test file")
 
 
 def pytest_configure() -> None:
@@ -130,6 +136,8 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
     """Fail a test that leaked the canary to its output or a subprocess."""
     outcome = yield
     report = outcome.get_result()
+    if item.config.getoption("discard_files") and (folder := item.funcargs.get("tmp_path")):
+        _USED_FOLDERS.add(folder)
     for name, text in report.sections:
         WATCH.look(f"pytest's section `{name}`", text)
     WATCH.look("the report of the failure", str(report.longrepr or ""))
@@ -144,6 +152,21 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Attribute further leaks to this test."""
     WATCH.test = item.nodeid
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _discard_files(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Free the memory that the files of finished tests occupy, after searching them for leaks.
+
+    pytest's `tmp_path_retention_policy` would delete them unsearched, and while a mesh that the next test
+    shares may still use them. The empty folders remain, so that no later test gets the same path.
+    """
+    yield
+    folders = sorted(each for each in _USED_FOLDERS if each.is_dir())
+    _USED_FOLDERS.clear()
+    if folders:
+        WATCH.left += map(str, canary.search(tmp_path_factory.getbasetemp(), folders))
+        subprocess.run(["find", *folders, "-xdev", "-mindepth", "1", "-delete"], capture_output=True)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -93,9 +93,11 @@ def test_row_53_secret_is_allowed_only_in_its_private_file(folder: Path) -> None
 
 
 @pytest.mark.rule("S53", "S58")
-def test_row_53_leaking_test_fails(folder: Path) -> None:
+@pytest.mark.parametrize("options", [[], ["--discard-files"]], ids=["kept", "discarded"])
+def test_row_53_leaking_test_fails(folder: Path, options: list[str]) -> None:
     (folder / "test_inner.py").write_text(INNER)
     command = [sys.executable, "-m", "pytest", "-q", "-p", "tests.conftest", "-p", "no:cacheprovider"]
+    command += options
     result = subprocess.run(
         [*command, "--rootdir", str(folder), f"--basetemp={folder / 'inner'}", str(folder / "test_inner.py")],
         cwd=folder,
@@ -108,7 +110,9 @@ def test_row_53_leaking_test_fails(folder: Path) -> None:
     assert "4 failed, 2 passed" in result.stdout
     for where in ("Captured stdout call", "Captured log call", "the arguments of", "the environment of"):
         assert where in result.stdout
-    assert "test_leaves0/left: raw" in result.stdout
+    assert result.stdout.count("test_leaves0/left: raw") == 1
+    left = [each.name for each in (folder / "inner/test_leaves0").iterdir()]
+    assert left == ([] if options else ["left"])
 
 
 @pytest.mark.rule("S53")
