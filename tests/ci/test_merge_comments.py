@@ -30,15 +30,8 @@ class Scene:
     def merged(self):
         """Turn the clone's pushed commit into a pull request, and return its number."""
         number = len(self.requests) + 1
-        self.requests.append(
-            {
-                "number": number,
-                "html_url": f"{self.mock.url}/pull/{number}",
-                "base": {"ref": "main"},
-                "merge_commit_sha": git(self.world.mesh, "rev-parse", "HEAD"),
-                "merged_at": datetime.fromtimestamp(self.world.now, UTC).isoformat(),
-            }
-        )
+        commit = git(self.world.mesh, "rev-parse", "HEAD")
+        self.mock.record_merge(REPOSITORY, number, title="Change", commit=commit, merged=self.world.now)
         return number
 
     def merge(self, *command):

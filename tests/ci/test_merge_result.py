@@ -245,7 +245,7 @@ def test_gitlab_names_the_commit_of_each_merge_method(posting):
         {**common, "merge_commit_sha": merge, "squash_commit_sha": squash}
         for merge, squash in (("merge", "squash"), (None, "squash"), (None, None))
     ]
-    assert [each.commit for each in forge.merged_requests()] == ["merge", "squash", "tip"]
+    assert [each.commit for each in forge.merged_requests()] == ["tip", "squash", "merge"]
 
 
 @pytest.mark.parametrize("kind", ["github"])

@@ -22,8 +22,7 @@ def test_gitlab_fast_forward_is_one_change_without_the_push_before_it(tmp_path):
         forge = open_forge("gitlab", f"{mock.url}/acme/mesh", TOKEN)
         forge.create()
         requests = f"{forge.path}/merge_requests"
-        merged = {"iid": 7, "web_url": "", "sha": ids[3], "merged_at": "2026-01-01T00:00:00.000Z"}
-        mock.objects[requests].append(merged)
+        mock.record_merge(forge.path, 7, title="Release", commit=ids[3], merged=0)
         mock.objects[f"{requests}/7/commits"] = [{"message": "Release\n\nWhy.\n"}, {"message": "Fix\n"}]
         poster = Poster(forge, 0, comments=True)
         push, request = find_new_changes(tmp_path / ".git", FeedbackLedger(ids[0]), ids[3], poster)

@@ -1,11 +1,16 @@
-"""Stateful mocks of the GitHub Enterprise and GitLab APIs. They store settings but do not enforce them."""
+"""Stateful mocks of the GitHub Enterprise, GitLab and Forgejo APIs.
+
+They store settings without enforcing them, but reject statuses and comments as the real forges do.
+"""
 
 from __future__ import annotations
 
 import json
+import re
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from itertools import count
 from typing import Any
@@ -25,6 +30,7 @@ class MockForge(HTTPServer):
     """A store of `objects` by API path. A list is a collection, and bytes are served unchanged."""
 
     prefix: str
+    rejection_status = 422
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
@@ -36,7 +42,25 @@ class MockForge(HTTPServer):
         """Canned responses by path, or by index in `requests`."""
         self._ids = count(1)
 
-    def respond(self, method: str, target: str, body: Any) -> Response:
+    def record_merge(self, repository: str, number: int, *, title: str, commit: str, merged: float) -> None:
+        """Record that a pull request moved main to `commit` at the Unix time `merged`.
+
+        `repository` is an API path, such as `Forge.path`. The pull request need not have been opened.
+        """
+        path, key, fields = self._merged_request(repository, number)
+        request = next((each for each in self.objects[path] if each[key] == number), None)
+        if request is None:
+            self.objects[path].append(request := {key: number, **fields})
+        merged_at = datetime.fromtimestamp(merged, UTC).isoformat()
+        request.update(title=title, merge_commit_sha=commit, merged_at=merged_at)
+
+    def _merged_request(self, repository: str, number: int) -> tuple[str, str, dict[str, Any]]:
+        """Return the collection of pull requests, the key of their numbers, and a new one's other fields."""
+        fields = {"html_url": f"{self.url}/pull/{number}", "base": {"ref": "main"}}
+        return f"{repository}/pulls", "number", fields
+
+    def respond(self, method: str, target: str, body: Any, version: str | None = None) -> Response:
+        """Answer a request. `version` is the API version that it names, which only GitHub reads."""
         path, _, query = target.partition("?")
         override = self.overrides.get(len(self.requests)) or self.overrides.get(path)
         self.requests.append((method, target, body))
@@ -48,11 +72,23 @@ class MockForge(HTTPServer):
                 return override
             if method == "GET":
                 return self._get(path, dict(parse_qsl(query)))
+            if "/statuses/" in path:
+                self.check_status(body, self.objects.get(path, []))
+            elif re.search(r"/(comments|notes)(/\d+)?$", path):
+                self.check_comment(body["body"])
             return 200, self.write(method, path, body), {}
         except LookupError:
             return _NOT_FOUND
         except ValueError as error:
-            return 422, {"message": str(error)}, {}
+            return self.rejection_status, {"message": str(error)}, {}
+
+    def check_status(self, status: Any, earlier: list[Any]) -> None:
+        """Raise ValueError if the forge rejects this status after the commit's `earlier` ones."""
+        raise NotImplementedError
+
+    def check_comment(self, text: str) -> None:
+        """Raise ValueError if the forge rejects this comment."""
+        raise NotImplementedError
 
     def write(self, method: str, path: str, body: Any) -> Any:
         if method == "POST":
@@ -81,6 +117,11 @@ class MockForge(HTTPServer):
         found, page = self.find(path), int(query.get("page", 1))
         if not isinstance(found, list):
             return 200, found, {}
+        if query.get("state") in ("closed", "merged"):
+            merged = [each for each in found if "merged_at" in each]
+            found = sorted(merged, key=lambda each: each["merged_at"])[::-1]
+        elif query.get("state") in ("open", "opened"):
+            found = [each for each in found if "merged_at" not in each]
         end = page * _PAGE_SIZE
         link = {"Link": f'<{self.url}{self.prefix}{path}?page={page + 1}>; rel="next"'}
         return 200, found[end - _PAGE_SIZE : end], link if found[end:] else {}
@@ -93,6 +134,34 @@ class MockGitHub(MockForge):
         super().__init__()
         self.objects |= {"/users/acme": {"type": "Organization"}, "/users/operator": {"type": "User"}}
         self.allows_deploy_keys = True
+        self.versions = ["2022-11-28", "2026-03-10"]
+        """The supported API versions. The first is the default, and the second lacks `merge_commit_sha`."""
+
+    def respond(self, method: str, target: str, body: Any, version: str | None = None) -> Response:
+        version = version or self.versions[0]
+        if version not in self.versions:
+            self.requests.append((method, target, body))
+            return 410 if version < self.versions[0] else 400, {"message": "Unsupported API version"}, {}
+        status, result, headers = super().respond(method, target, body)
+        if version >= "2026-03-10" and isinstance(result, list) and "/pulls?" in target:
+            result = [{key: each[key] for key in each.keys() - {"merge_commit_sha"}} for each in result]
+        return status, result, headers
+
+    def record_merge(self, repository: str, number: int, *, title: str, commit: str, merged: float) -> None:
+        super().record_merge(repository, number, title=title, commit=commit, merged=merged)
+        events = self.objects.setdefault(f"{repository}/issues/events", [])
+        for event, commit_id in (("merged", commit), ("closed", None)):
+            events.insert(0, {"event": event, "commit_id": commit_id, "issue": {"number": number}})
+
+    def check_status(self, status: Any, earlier: list[Any]) -> None:
+        description = status.get("description", "")
+        _reject_if(status["state"] not in ("pending", "success", "failure", "error"), "state is invalid")
+        _reject_if(len(description) > 140, "description is too long (maximum is 140 characters)")
+        _reject_if(_has_four_byte_character(description), "description doesn't accept 4-byte Unicode")
+        _reject_if(len(earlier) >= 1000, "This SHA and context has reached the maximum number of statuses.")
+
+    def check_comment(self, text: str) -> None:
+        _reject_if(len(text) > 65_536, "Body is too long (maximum is 65536 characters)")
 
     def write(self, method: str, path: str, body: Any) -> Any:
         repository = "/".join(path.split("/")[:4])
@@ -146,14 +215,47 @@ class MockGitHub(MockForge):
         ]
 
 
+class MockForgejo(MockGitHub):
+    """Gitea or Forgejo on MySQL's three-byte `utf8`. It answers 500 if it cannot store a text.
+
+    Only pull requests, statuses and comments are like the real ones. `gitea_server.py` runs a real server.
+    """
+
+    prefix = "/api/v1"
+    rejection_status = 500
+
+    def check_status(self, status: Any, earlier: list[Any]) -> None:
+        self.check_comment(status.get("description", ""))
+
+    def check_comment(self, text: str) -> None:
+        _reject_if(_has_four_byte_character(text), "")
+
+
 class MockGitLab(MockForge):
     prefix = "/api/v4"
+    rejection_status = 400
     namespaces = ("operator", "acme", "acme/platform")
 
     def __init__(self) -> None:
         super().__init__()
         for index, name in enumerate(self.namespaces):
             self.objects[f"/namespaces/{quote(name, safe='')}"] = {"id": index}
+
+    def _merged_request(self, repository: str, number: int) -> tuple[str, str, dict[str, Any]]:
+        return f"{repository}/merge_requests", "iid", {"web_url": f"{self.url}/-/merge_requests/{number}"}
+
+    def check_status(self, status: Any, earlier: list[Any]) -> None:
+        state = status["state"]
+        _reject_if(state not in ("pending", "running", "success", "failed", "canceled"), "state is invalid")
+        for key in ("description", "target_url"):
+            _reject_if(len(status.get(key, "")) > 255, f"{key} is too long (maximum is 255 characters)")
+        # After a finished status, any state starts a new one.
+        change = (earlier[-1]["state"] if earlier else "", state)
+        forbidden = (("pending", "pending"), ("running", "pending"), ("running", "running"))
+        _reject_if(change in forbidden, "Cannot transition status")
+
+    def check_comment(self, text: str) -> None:
+        _reject_if(len(text) > 1_000_000, "Note is too long (maximum is 1000000 characters)")
 
     def write(self, method: str, path: str, body: Any) -> Any:
         match method, *path.split("/")[1:]:
@@ -164,7 +266,7 @@ class MockGitLab(MockForge):
                     "http_url_to_repo": f"{self.url}/{name}.git",
                 }
                 body = {**body, **urls, "builds_access_level": "enabled", "shared_with_groups": []}
-                collections = "deploy_keys protected_branches merge_requests members members/all"
+                collections = "deploy_keys protected_branches merge_requests members members/all pipelines"
                 return self.add_repository(f"/projects/{quote(name, safe='')}", body, collections)
             case "POST", *_, "protected_branches":
                 _reject_if(any(each["name"] == body["name"] for each in self.objects[path]), "already exists")
@@ -186,11 +288,11 @@ class MockGitLab(MockForge):
                 body |= {"source_project_id": 1, "target_project_id": 1}
             case "POST", *_, "notes":
                 body = {**body, "author": {"username": self.user}}
-            case "POST", *_, "statuses", _ if path in self.objects:
-                _reject_if(
-                    self.objects[path][-1]["state"] == body["state"] == "pending", "Cannot transition status"
-                )
         return super().write(method, path, body)
+
+
+def _has_four_byte_character(text: str) -> bool:
+    return any(ord(each) > 0xFFFF for each in text)
 
 
 def _reject_if(condition: bool, message: str) -> None:
@@ -208,9 +310,8 @@ class _Handler(BaseHTTPRequestHandler):
         elif self.headers.get("Authorization") not in (f"Bearer {TOKEN}", f"token {TOKEN}"):
             status, result, headers = 401, {"message": "Bad credentials"}, {}
         else:
-            status, result, headers = self.server.respond(
-                self.command, self.path.removeprefix(self.server.prefix), body
-            )
+            target, version = self.path.removeprefix(self.server.prefix), self.headers["X-GitHub-Api-Version"]
+            status, result, headers = self.server.respond(self.command, target, body, version)
         self.send_response(status)
         for name, value in {"Content-Type": "application/json", **headers}.items():
             self.send_header(name, value)
@@ -226,7 +327,7 @@ class _Handler(BaseHTTPRequestHandler):
 @contextmanager
 def running_mock(kind: str) -> Iterator[MockForge]:
     """Serve a mock, then validate its requests if the forge's description is available."""
-    with MockGitHub() if kind == "github" else MockGitLab() as mock:
+    with {"github": MockGitHub, "gitlab": MockGitLab, "forgejo": MockForgejo}[kind]() as mock:
         threading.Thread(target=mock.serve_forever, args=(0.01,), daemon=True).start()
         try:
             yield mock
