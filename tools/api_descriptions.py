@@ -22,13 +22,14 @@ OPERATIONS = {
     "github": f"""{_COMMON} GET:/meta GET:/users/* PUT:/orgs/*/teams/*R GET:R/invitations GET,POST:R/rulesets
         GET,PUT,DELETE:R/rulesets/* GET,PUT:R/actions/permissions GET:R/actions/runs/*/artifacts
         GET:R/actions/artifacts/*/* GET,PUT:R/contents/* GET:R/collaborators/*/permission GET,POST:R/issues
-        PATCH:R/issues/* GET:R/pulls/*""",
+        PATCH:R/issues/* GET:R/pulls/* GET:R/issues/*/events""",
     "forgejo": f"""{_COMMON} GET:/orgs/* PUT:R/teams/* GET,POST:R/branch_protections
         PATCH:R/branch_protections/*""",
     "gitlab": """GET:/version GET:/namespaces/* POST:/projects GET,PUT:R GET,POST:R/deploy_keys
         DELETE:R/deploy_keys/* GET,POST:R/members GET:R/members/all POST:R/share GET,POST:R/protected_branches
         DELETE:R/protected_branches/* GET,POST:R/merge_requests GET:R/merge_requests/*/pipelines
-        GET:R/pipelines/*/jobs GET:R/jobs/*/artifacts/* POST:R/statuses/* GET:R/merge_requests/*/commits""",
+        GET:R/pipelines/*/jobs GET:R/jobs/*/artifacts/* POST:R/statuses/* GET:R/merge_requests/*/commits
+        GET:R/pipelines""",
 }
 """Methods and paths, in which R is the repository and * is a parameter."""
 

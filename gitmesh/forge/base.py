@@ -5,6 +5,7 @@ The default methods use the parts of GitHub's API that Gitea and Forgejo copy.
 
 from __future__ import annotations
 
+import re
 from abc import ABC, abstractmethod
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator, Mapping
@@ -102,6 +103,7 @@ class Forge(ABC):
     """The author of comments that are posted with a CI job's token."""
     key_notice: ClassVar[str] = ""
     """What the operator must do so that registered deploy keys keep working."""
+    version_header: ClassVar[Mapping[str, str]] = {}
     page_size_key: ClassVar[str] = "per_page"
     keys_path: ClassVar[str] = "/keys"
     create_file_method: ClassVar[str] = "PUT"
@@ -113,6 +115,7 @@ class Forge(ABC):
         self.full_name = f"{self.owner}/{self.name}"
         self.token_hint = f"create a token with {self.scopes} at {self.server}{self.token_page}"
         self.api = ApiClient(self.api_url, token, self.token_hint, self.page_size_key)
+        self.api.version_header = self.version_header
         self.awaits_creation = False
         """Whether creation is planned but not applied, as in a dry run. All settings then read as unset."""
 
@@ -204,12 +207,18 @@ class Forge(ABC):
 
     def merged_requests(self) -> list[MergedRequest]:
         """Return the pull requests that were recently merged into main, by any method."""
-        listed = self.read_merged("/pulls")
+        closed = self.read_merged("/pulls")
+        merged = [each for each in closed if each.get("merged_at") and each["base"]["ref"] == "main"]
+        merged.sort(key=lambda each: parse_time(each["merged_at"]), reverse=True)
         return [
-            MergedRequest(each["number"], each["html_url"], each["merge_commit_sha"], parse_time(merged))
-            for each in listed
-            if (merged := each.get("merged_at")) and each["base"]["ref"] == "main"
+            MergedRequest(each["number"], each["html_url"], commit, parse_time(each["merged_at"]))
+            for rank, each in enumerate(merged)
+            if (commit := self.merge_commit(each, rank))
         ]
+
+    def merge_commit(self, request: Any, rank: int) -> str | None:
+        """Return the commit to which a listed pull request moved main. The newest merge has `rank` 0."""
+        return request.get("merge_commit_sha") or None
 
     def commit_messages(self, number: int) -> list[str]:
         """Return the messages of a pull request's commits, which a rebase keeps."""
@@ -265,7 +274,7 @@ class Forge(ABC):
         body = {
             "context": context,
             "state": self.state_names.get(state, state),
-            "description": description[:STATUS_LENGTH],
+            "description": fit_description(description),
         }
         self.call("POST", f"/statuses/{commit}", body | ({"target_url": link} if link else {}))
 
@@ -309,6 +318,11 @@ def describe_protection(branch: str, drifted: list[str] | None = None) -> str:
 
 def describe_ci(enabled: bool) -> str:
     return "enable CI" if enabled else "disable CI"
+
+
+def fit_description(text: str) -> str:
+    """Return a status description without what GitHub rejects: more text, and characters above U+FFFF."""
+    return re.sub("[\U00010000-\U0010ffff]", "\N{REPLACEMENT CHARACTER}", text[:STATUS_LENGTH])
 
 
 def parse_time(text: str) -> int:

@@ -46,14 +46,22 @@ class ForgeProblem(Enum):
 class ForgeError(RepoError):
     """A failed forge operation. `reason` is the forge's own explanation, if it gave one.
 
-    `retry_after` is the number of seconds until a rate limit ends.
+    `retry_after` is the number of seconds until a rate limit ends, and `status` the HTTP status or 0.
     """
 
-    def __init__(self, problem: ForgeProblem, message: str, reason: str = "", retry_after: int = 0) -> None:
+    def __init__(
+        self, problem: ForgeProblem, message: str, reason: str = "", retry_after: int = 0, *, status: int = 0
+    ) -> None:
         super().__init__(message)
         self.problem = problem
         self.reason = reason
         self.retry_after = retry_after
+        self.status = status
+
+    @property
+    def is_rejection(self) -> bool:
+        """Whether the forge refused this one request, and may still accept others."""
+        return self.problem in (ForgeProblem.INVALID, ForgeProblem.FORBIDDEN, ForgeProblem.NOT_FOUND)
 
 
 class _RejectRedirects(urllib.request.HTTPRedirectHandler):
@@ -74,6 +82,8 @@ class ApiClient:
         self._token_hint = token_hint
         self._page_size_key = page_size_key
         self._deadline: float | None = None
+        self.version_header: Mapping[str, str] = {}
+        """Selects an API version. If the server has retired it, requests use the server's default."""
         self.while_waiting: Callable[[], None] = lambda: None
         """Called after each second that a request waits under a time limit, in the requesting thread."""
         self._waited = 0.0
@@ -121,6 +131,9 @@ class ApiClient:
         self, method: str, path: str, body: Mapping[str, object] | None, retries: int = _RETRIES
     ) -> tuple[Any, Message]:
         status, headers, content = self._send(method, path, body)
+        if status == 410 and self.version_header:
+            self.version_header = {}
+            return self._exchange(method, path, body, retries)
         action = f"{method} {self.url}{path.partition('?')[0]}"
         if status < 300:
             try:
@@ -135,10 +148,11 @@ class ApiClient:
             return self._exchange(method, path, body, retries - 1)
         problem, summary, fix = self._diagnose(status, delay)
         detail = f"{action}: HTTP {status} {reason}".rstrip()
-        raise ForgeError(problem, f"{summary} ({detail})\n{fix}".rstrip(), reason, delay or 0)
+        raise ForgeError(problem, f"{summary} ({detail})\n{fix}".rstrip(), reason, delay or 0, status=status)
 
     def _send(self, method: str, path: str, body: Mapping[str, object] | None) -> _Response:
         headers = {"Accept": "application/json", "Content-Type": "application/json", "User-Agent": "gitmesh"}
+        headers |= self.version_header
         if self._token:
             headers["Authorization"] = f"Bearer {self._token}"
         data = None if body is None else json.dumps(body).encode()

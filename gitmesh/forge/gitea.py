@@ -7,6 +7,7 @@ from typing import Any, ClassVar, Self
 from urllib.parse import quote
 
 from gitmesh.forge.base import Forge, ForgePlan, describe_ci, describe_protection, differing_keys
+from gitmesh.forge.client import ForgeError, ForgeProblem
 
 _RULES = "/branch_protections"
 
@@ -81,6 +82,15 @@ class Gitea(Forge):
 
     def comments(self, number: int) -> list[Any]:
         return list(self.read(f"/issues/{number}/comments"))  # not paginated
+
+    def call(self, method: str, path: str, body: Mapping[str, object] | None = None) -> Any:
+        try:
+            return super().call(method, path, body)
+        except ForgeError as error:
+            # The server also answers 500 for text that its database rejects, such as emoji in MySQL's `utf8`.
+            if body and error.status == 500:
+                error.problem = ForgeProblem.INVALID
+            raise
 
     def _find_rule(self, branch: str) -> Any:
         return next((each for each in self.read(_RULES) if each["rule_name"] == branch), {})

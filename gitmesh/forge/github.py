@@ -27,6 +27,8 @@ _NO_REVIEW_REQUIRED = {
 }
 _DEPLOY_KEYS = {"actor_id": None, "actor_type": "DeployKey", "bypass_mode": "always"}
 _CHECKS = "required_status_checks"
+_MERGE_LOOKUPS = 8
+"""How many merge commits are looked up singly. The requests must fit into a run of the controller."""
 
 
 def is_github_cloud(host: str) -> bool:
@@ -42,6 +44,8 @@ class GitHub(Forge):
     state_names: ClassVar = {"superseded": "error"}
     merged_query: ClassVar = {"state": "closed", "base": "main", "sort": "updated", "direction": "desc"}
     job_user = "github-actions[bot]"
+    # Old Enterprise servers reject later versions, which also need more requests to find merge commits.
+    version_header: ClassVar = {"X-GitHub-Api-Version": "2022-11-28"}
     key_notice = (
         "keep this token: if it is deleted or revoked, GitHub also deletes the nodes' deploy keys; "
         "to restore them, run `gitmesh forge setup`"
@@ -51,6 +55,13 @@ class GitHub(Forge):
     def api_url(self) -> str:
         host = self.server.partition("://")[2]
         return f"https://api.{host}" if is_github_cloud(host) else f"{self.server}/api/v3"
+
+    def merge_commit(self, request: Any, rank: int) -> str | None:
+        if (listed := super().merge_commit(request, rank)) or rank >= _MERGE_LOOKUPS:
+            return listed
+        # From version 2026-03-10, only the event has it. Listing all events would need access to issues.
+        events = self.read_all(f"/issues/{request['number']}/events")
+        return next((each["commit_id"] for each in events if each["event"] == "merged"), None)
 
     def plan_ci(self, enabled: bool) -> ForgePlan:
         return self.plan_values(

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from functools import partial
 from typing import Any, ClassVar, Self
 from urllib.parse import quote, urlsplit
 
 from gitmesh.forge.base import (
-    STATUS_LENGTH,
     Comment,
     CommitState,
     DeployKey,
@@ -20,6 +20,7 @@ from gitmesh.forge.base import (
     PullRequest,
     describe_ci,
     describe_protection,
+    fit_description,
     parse_time,
 )
 from gitmesh.forge.client import ForgeError
@@ -155,6 +156,23 @@ class GitLab(Forge):
         self.call("PUT", f"{notes}/{comment_id}", body)
         return comment_id
 
+    def pipeline_states(self, requests: Iterable[PullRequest]) -> dict[int, str | None]:
+        """Return a text for each merge request that changes with its pipelines, or None while one runs.
+
+        This takes one request. A pipeline that runs has no such text, because its jobs do not update it.
+        """
+        recent = self.read("/pipelines?order_by=updated_at&per_page=100")
+        states: dict[int, str | None] = {}
+        for request in requests:
+            prefix = f"refs/merge-requests/{request.number}/"
+            own = [each for each in recent if each["ref"] == request.branch or each["ref"].startswith(prefix)]
+            if any(each["status"] == "running" for each in own):
+                states[request.number] = None
+            else:
+                updates = [f"{each['id']} {each['status']} {each['updated_at']}" for each in own[:1]]
+                states[request.number] = " ".join([request.commit, *updates])
+        return states
+
     def finished_job(self, number: int, name: str) -> tuple[int, str] | None:
         """Return the ID and commit of a job in a merge request's newest pipeline, unless a fork ran it."""
         for pipeline in self.read(f"/merge_requests/{number}/pipelines")[:1]:
@@ -172,7 +190,7 @@ class GitLab(Forge):
         body = {"name": context, "state": self.state_names.get(state, state)}
         body |= {"target_url": link} if link else {}
         try:
-            self.call("POST", f"/statuses/{commit}", {**body, "description": description[:STATUS_LENGTH]})
+            self.call("POST", f"/statuses/{commit}", {**body, "description": fit_description(description)})
         except ForgeError as error:
             # GitLab rejects a pending status that is already pending.
             if state != "pending" or "Cannot transition status" not in error.reason:

@@ -241,17 +241,21 @@ def test_a_failure_outlasts_a_later_change_of_its_service(scene):
     assert scene.state(bad) == "failure" and (scene.comment(bad), len(scene.statuses(bad))) == shown
 
 
-@pytest.mark.system
-def test_a_rejected_status_blocks_no_other(scene):
-    first = scene.release(2)
-    scene.mock.overrides[f"{REPOSITORY}/statuses/{scene.requests[0]['merge_commit_sha']}"] = (404, {}, {})
+@pytest.mark.parametrize("status", [403, pytest.param(404, marks=pytest.mark.system)])
+def test_a_rejected_status_blocks_no_other_and_is_retried_later(scene, status):
+    first = scene.release(2, "fails")
+    scene.mock.overrides[f"{REPOSITORY}/statuses/{scene.requests[0]['merge_commit_sha']}"] = (status, {}, {})
     scene.world.write("README.md", "Changes no service.\n")
     second = scene.merge()
     scene.run()
-    scene.mock.overrides.clear()
     assert scene.state(second) == "success"
+    scene.run(*NODES)
+    assert "git revert" in scene.comment(first)
+    assert scene.run() == 0 and not has_pending_feedback(scene.world.controller())
+    scene.mock.overrides.clear()
+    scene.world.pass_time(120)
     scene.run()
-    assert scene.state(first) == "pending" and scene.comment(first)
+    assert scene.state(first) == "failure"
 
 
 @pytest.mark.system

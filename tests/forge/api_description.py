@@ -17,8 +17,8 @@ Request = tuple[str, str, Any]
 """The method, the path below the API's root with its query, and the body."""
 
 _MISSING_FROM_GITLAB_DESCRIPTION = r"/user(/keys)?|/projects/[^/]+/merge_requests/\d+/notes(/\d+)?"
-_MISSING_FROM_GITLAB_EXTRACT = r"/projects/[^/]+/merge_requests/\d+/commits"
-"""GitLab describes this, but the stored extract is older than its use."""
+_MISSING_FROM_GITLAB_EXTRACT = r"/projects/[^/]+/(merge_requests/\d+/commits|pipelines)"
+"""GitLab describes these, but the stored extract is older than their use."""
 
 
 def violations(kind: str, requests: Iterable[Request]) -> Iterator[str]:

@@ -40,6 +40,8 @@ class MockForge(HTTPServer):
         self.requests: list[Request] = []
         self.overrides: dict[int | str, Response] = {}
         """Canned responses by path, or by index in `requests`."""
+        self.forbidden_text = ""
+        """A text that is rejected in any request, as by a spam filter or a rule that we do not know."""
         self._ids = count(1)
 
     def record_merge(self, repository: str, number: int, *, title: str, commit: str, merged: float) -> None:
@@ -72,6 +74,7 @@ class MockForge(HTTPServer):
                 return override
             if method == "GET":
                 return self._get(path, dict(parse_qsl(query)))
+            _reject_if(bool(self.forbidden_text) and self.forbidden_text in str(body), "rejected as spam")
             if "/statuses/" in path:
                 self.check_status(body, self.objects.get(path, []))
             elif re.search(r"/(comments|notes)(/\d+)?$", path):
@@ -141,7 +144,7 @@ class MockGitHub(MockForge):
         version = version or self.versions[0]
         if version not in self.versions:
             self.requests.append((method, target, body))
-            return 410 if version < self.versions[0] else 400, {"message": "Unsupported API version"}, {}
+            return 410 if version < min(self.versions) else 400, {"message": "Unsupported API version"}, {}
         status, result, headers = super().respond(method, target, body)
         if version >= "2026-03-10" and isinstance(result, list) and "/pulls?" in target:
             result = [{key: each[key] for key in each.keys() - {"merge_commit_sha"}} for each in result]
@@ -149,9 +152,10 @@ class MockGitHub(MockForge):
 
     def record_merge(self, repository: str, number: int, *, title: str, commit: str, merged: float) -> None:
         super().record_merge(repository, number, title=title, commit=commit, merged=merged)
-        events = self.objects.setdefault(f"{repository}/issues/events", [])
-        for event, commit_id in (("merged", commit), ("closed", None)):
-            events.insert(0, {"event": event, "commit_id": commit_id, "issue": {"number": number}})
+        events = (("labeled", None), ("referenced", "0" * 40), ("merged", commit), ("closed", None))
+        self.objects[f"{repository}/issues/{number}/events"] = [
+            {"event": event, "commit_id": commit_id} for event, commit_id in events
+        ]
 
     def check_status(self, status: Any, earlier: list[Any]) -> None:
         description = status.get("description", "")

@@ -157,6 +157,21 @@ def test_only_our_own_comment_is_updated(mock: MockForge, origin: Forge, kind: s
     assert [each["body"] for each in comments] == ["marker\n0", "marker\n1", "marker\n3"]
 
 
+@pytest.mark.parametrize("is_retired", [False, True])
+def test_github_merges_are_found_in_both_api_versions(
+    mock: MockForge, origin: Forge, is_retired: bool
+) -> None:
+    # While the old version lasts, the test makes the new one the default.
+    mock.versions = ["2026-03-10"] if is_retired else ["2026-03-10", "2022-11-28"]
+    for number in range(1, 31):
+        mock.record_merge(origin.path, number, title="Change", commit=f"commit{number}", merged=number)
+    mock.requests.clear()
+    found = {each.number: each.commit for each in origin.merged_requests()}
+    assert set(found) >= set(range(25, 31))
+    assert all(commit == f"commit{number}" for number, commit in found.items())
+    assert any("/events" in target for _, target, _ in mock.requests) == is_retired
+
+
 @both
 def test_a_status_can_be_repeated_and_is_shortened(mock: MockForge, origin: Forge) -> None:
     for state in ("pending", "pending", "failure", "success"):

@@ -15,7 +15,7 @@ from gitmesh.app.ci.ledger import MAX_CHANGES, FeedbackLedger, MergedChange
 from gitmesh.app.ci.merge_observer import MergeObserver
 from gitmesh.app.ci.new_changes import find_new_changes
 from gitmesh.app.ci.plan_comment import relay_check_output
-from gitmesh.app.ci.poster import Poster
+from gitmesh.app.ci.poster import TOKEN_ADVICE, Poster
 from gitmesh.app.ci.status_token import open_status_forge
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.controller import run_deploy
@@ -79,7 +79,8 @@ def deploy_with_feedback(controller: Controller, wait_seconds: float) -> DeployR
 
 def has_pending_feedback(controller: Controller) -> bool:
     """Return whether the forge still awaits a commit's result, so that another run should follow soon."""
-    return any(each.state is ChangeState.WAITING for each in FeedbackLedger.load(controller.cache).changes)
+    changes = FeedbackLedger.load(controller.cache).changes
+    return any(each.state is ChangeState.WAITING and not each.rejected for each in changes)
 
 
 def _post_feedback(
@@ -97,7 +98,7 @@ def _post_feedback(
         with _warn_on_failure(), _pausing_after_outage(ledger, origin.now):
             if isinstance(forge, GitLab) and not _is_paused(ledger, origin.now):
                 forge.api.limit_time(_API_SECONDS)
-                relay_check_output(forge, ledger.jobs)
+                relay_check_output(forge, ledger)
         if _is_paused(ledger, origin.now):
             warn(f"posts to the forge are paused for {ledger.retry_at - origin.now} s")
         else:
@@ -128,7 +129,7 @@ def _post_results(
     shown = [change.shown for change, _ in results]
     for change, result in results:
         try:
-            is_posted = _post(poster, change, result)
+            is_posted = poster.post(change, result)
         except ForgeError as error:
             has_progressed = shown != [each.shown for each, _ in results]
             if error.problem is ForgeProblem.UNAVAILABLE and has_progressed:
@@ -140,19 +141,7 @@ def _post_results(
     surplus, ledger.changes = ledger.changes[:-MAX_CHANGES], ledger.changes[-MAX_CHANGES:]
     for change in surplus:
         if change.state is ChangeState.WAITING:
-            _post(poster, change, _ABANDONED)
-
-
-def _post(poster: Poster, change: MergedChange, result: MergeResult) -> bool:
-    """Return whether the forge accepted the result. Raises `ForgeError` if it would accept no other."""
-    try:
-        poster.post(change, result)
-    except ForgeError as error:
-        if error.problem not in (ForgeProblem.NOT_FOUND, ForgeProblem.INVALID):
-            raise
-        _warn(error)
-        return False
-    return True
+            poster.post(change, _ABANDONED)
 
 
 def _main_tip(origin: Origin, outcome: DeployResult | Exception) -> str | None:
@@ -196,5 +185,5 @@ def _warn_on_failure() -> Iterator[None]:
 def _warn(error: Exception) -> None:
     cause = safe(str(error).partition("\n")[0])
     is_temporary = isinstance(error, ForgeError) and error.problem in _TEMPORARY
-    advice = "" if is_temporary else "; to replace the token: gitmesh forge token"
+    advice = "" if is_temporary else f"; {TOKEN_ADVICE}"
     warn(f"warning: cannot post to the forge: {cause}\n  a later run retries{advice}")

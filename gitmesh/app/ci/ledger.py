@@ -15,6 +15,15 @@ from gitmesh.forge.base import MergedRequest
 
 MAX_CHANGES = 30
 """The number of changes that are followed at once."""
+MAX_RETRY_SECONDS = 900
+
+
+class RejectedPost(Struct, frozen=True):
+    """The forge rejected the result with this `digest` at the Unix time `at`, which delays the next try."""
+
+    digest: str
+    at: int
+    delay: int
 
 
 class MergedChange(Struct, kw_only=True):
@@ -34,6 +43,9 @@ class MergedChange(Struct, kw_only=True):
     state: ChangeState = ChangeState.WAITING
     shown: str = ""
     """A digest of the posted result, without the parts that change while the situation lasts."""
+    commented: str = ""
+    """The same for the comment, which the forge may accept without the status."""
+    rejected: RejectedPost | None = None
     comment_id: int | None = None
     failure_line: str = ""
     failure_account: str = ""
@@ -61,6 +73,8 @@ class FeedbackLedger(Struct):
     """How many attempts in a row have found the forge unavailable."""
     jobs: dict[int, int] = field(default_factory=dict)
     """On GitLab, the check job whose output each merge request shows."""
+    pipelines: dict[int, str] = field(default_factory=dict)
+    """On GitLab, the state of each merge request's pipelines when its jobs were last read."""
     statuses: dict[str, _EarlierStatus] = field(default_factory=dict)
     """What a release before 0.6.0 posted, by commit."""
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import cached_property
 
-from gitmesh.app.ci.ledger import MergedChange
+from gitmesh.app.ci.ledger import MAX_RETRY_SECONDS, MergedChange, RejectedPost
 from gitmesh.app.log import warn
 from gitmesh.assess.merge_result import MergeResult
 from gitmesh.assess.verdict import ChangeState
@@ -19,6 +19,7 @@ from gitmesh.text.safe import safe
 from gitmesh.text.wording import shorten_at_word
 
 CONTEXT = "gitmesh/deploy"
+TOKEN_ADVICE = "to replace the token: gitmesh forge token"  # noqa: S105 - not a secret
 _STATES: Mapping[ChangeState, CommitState] = {
     ChangeState.WAITING: "pending",
     ChangeState.DONE: "success",
@@ -26,6 +27,7 @@ _STATES: Mapping[ChangeState, CommitState] = {
     ChangeState.SUPERSEDED: "superseded",
 }
 _DENIED = (ForgeProblem.FORBIDDEN, ForgeProblem.NOT_FOUND)
+_FIRST_RETRY_SECONDS = 120
 
 
 class Poster:
@@ -50,27 +52,59 @@ class Poster:
             return self._adopt_comment(change, change.request) if change.request else None
         return None
 
-    def post(self, change: MergedChange, result: MergeResult) -> None:
-        """Post the result unless the forge already shows it, and record that in `change`."""
-        if (digest := _digest(result)) == change.shown:
-            return
+    def post(self, change: MergedChange, result: MergeResult) -> bool:
+        """Post the result unless the forge already shows it, and record that in `change`.
+
+        Return False if the forge has rejected a part, which later calls retry at growing intervals.
+        """
+        digest = _digest(result)
+        if digest == change.shown and not change.rejected:
+            return True
+        earlier = change.rejected if change.rejected and change.rejected.digest == digest else None
+        if earlier and 0 <= self.now - earlier.at < earlier.delay:
+            return False
         has_problems = bool(result.last_problems or (result.verdict and not result.verdict.is_done))
         shows_output = has_problems and self._is_private
         # A forge may mark a pull request as merged a moment after it has moved main.
-        change.request, link = change.request or self.request_of(change.commit), ""
-        if change.request and self._comments:
+        change.request = change.request or self.request_of(change.commit)
+        lacks_comment = False
+        if change.request and self._comments and change.commented != digest:
             with self._tolerating_denial():
-                link = self._comment(change, change.request, result, shows_output=shows_output)
+                self._comment(change, change.request, result, shows_output=shows_output)
+                change.commented = digest
+            lacks_comment = change.commented != digest and not self._is_denied
+        if change.shown != digest and self._set_status(change, result, shows_output=shows_output):
+            change.shown = digest
+        delay = min(2 * earlier.delay, MAX_RETRY_SECONDS) if earlier else _FIRST_RETRY_SECONDS
+        # Only a status is retried without end, because later problems could change a result that is kept.
+        needs_retry = change.shown != digest or (lacks_comment and delay < MAX_RETRY_SECONDS)
+        change.rejected = RejectedPost(digest, self.now, delay) if needs_retry else None
+        return not needs_retry
+
+    def _set_status(self, change: MergedChange, result: MergeResult, *, shows_output: bool) -> bool:
+        """Return whether the forge accepted the status, if need be without our description and link."""
         state, line = result.state, status_line(result, shows_output=shows_output)
         has_failed = change.failure_line or change.failure_account
         if result.replaced and has_failed and state is not ChangeState.DONE:
             state, line = ChangeState.FAILED, f"failed, then replaced: {change.failure_line}".rstrip(": ")
         elif state is ChangeState.FAILED:
             change.failure_line = status_line(result, shows_output=False)
-        advice = self._advice(state)
+        advice, link = self._advice(state), ""
         description = shorten_at_word(line, STATUS_LENGTH - len(advice)) + advice
-        self._forge.set_status(change.commit, CONTEXT, _STATES[state], description, link)
-        change.state, change.shown = state, digest
+        if change.request and change.comment_id is not None:
+            link = f"{change.request.url}#{self._forge.comment_anchor}{change.comment_id}"
+        for details in ((description, link), ("for details, run gitmesh status", "")):
+            try:
+                self._forge.set_status(change.commit, CONTEXT, _STATES[state], *details)
+            except ForgeError as error:
+                if not error.is_rejection:
+                    raise
+                cause = safe(error.message.splitlines()[0])
+            else:
+                change.state = state
+                return True
+        warn(f"warning: cannot set a status: {cause}\n  a later run retries; {TOKEN_ADVICE}")
+        return False
 
     def _advice(self, state: ChangeState) -> str:
         """Return how to get comments. The status is the only place in which users see it without SSH."""
@@ -81,8 +115,8 @@ class Poster:
 
     def _comment(
         self, change: MergedChange, request: MergedRequest, result: MergeResult, *, shows_output: bool
-    ) -> str:
-        """Write the comment, and return its URL."""
+    ) -> None:
+        """Write the comment, or only its verdict if the forge rejects the text."""
         forge = self._forge
         is_final = change.comment_id is None and self._adopt_comment(change, request)
         if merge_comment.may_quote_output(change.failure_account) and not self._is_private:
@@ -98,14 +132,21 @@ class Poster:
         text = render_comment(result, facts)
         if not is_final:
             try:
-                change.comment_id = forge.write_comment(request.number, text, change.comment_id)
+                self._write_comment(change, request, text)
             except ForgeError as error:
-                if error.problem is not ForgeProblem.NOT_FOUND or change.comment_id is None:
+                if not error.is_rejection:
                     raise
-                change.comment_id = None  # someone has deleted it
-                change.comment_id = forge.write_comment(request.number, text, None)
+                self._write_comment(change, request, merge_comment.render_bare_comment(result, facts))
         change.failure_account = merge_comment.failure_account(text) or change.failure_account
-        return f"{request.url}#{forge.comment_anchor}{change.comment_id}"
+
+    def _write_comment(self, change: MergedChange, request: MergedRequest, text: str) -> None:
+        try:
+            change.comment_id = self._forge.write_comment(request.number, text, change.comment_id)
+        except ForgeError as error:
+            if error.problem is not ForgeProblem.NOT_FOUND or change.comment_id is None:
+                raise
+            change.comment_id = None  # someone has deleted it
+            change.comment_id = self._forge.write_comment(request.number, text, None)
 
     def _link_change(self, commit: str) -> str:
         """Return a link to the pull request that merged `commit`, or else to the commit."""
@@ -161,7 +202,7 @@ class Poster:
         try:
             yield
         except ForgeError as error:
-            if error.problem not in (*_DENIED, ForgeProblem.INVALID):
+            if not error.is_rejection:
                 raise
             self._is_denied |= error.problem in _DENIED
             warn(safe(f"warning: cannot comment: {error.message.splitlines()[0]}"))

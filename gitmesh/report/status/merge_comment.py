@@ -34,6 +34,12 @@ _ADVICE = "<!-- advice -->"
 _OUTPUT = "<!-- output -->"
 """Marks the account of a failure that only a private repository may show."""
 _FAILED = "### ❌ Deployment failed"
+_BARE_HEADINGS = {
+    ChangeState.WAITING: "### ⏳ Waiting",
+    ChangeState.DONE: "### ✅ Deployed",
+    ChangeState.FAILED: _FAILED,
+    ChangeState.SUPERSEDED: "### ⏭️ Superseded",
+}
 _PRIVATE_ONLY = "The error is shown only in private repositories."
 _MAX_ROWS = 20
 _MAX_COMMAND_CHARS = 300
@@ -95,6 +101,14 @@ def render_comment(result: MergeResult, facts: CommentFacts) -> str:
     elif result.replaced:
         parts += ["It has since been replaced:", _list(_as_prose(result.replaced))]
     return "\n\n".join([MARKER + _FINAL * result.is_final, *filter(None, parts)])
+
+
+def render_bare_comment(result: MergeResult, facts: CommentFacts) -> str:
+    """Return a comment without text from users or programs, for a forge that has rejected the whole one."""
+    has_failed = result.replaced and facts.earlier_failure and result.state is not ChangeState.DONE
+    heading = _FAILED if has_failed else _BARE_HEADINGS[result.state]
+    note = "The forge rejected the details of this comment. To see them, run `gitmesh status`."
+    return "\n\n".join([MARKER + _FINAL * result.is_final, heading, note, _ADVICE])
 
 
 def is_final(comment: str) -> bool:
