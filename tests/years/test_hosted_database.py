@@ -15,6 +15,7 @@ from gitmesh import __version__
 from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.data.command_guard import GUARDED
+from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.hosted import NOT_BACKED_UP
 from gitmesh.repo.yaml.edit import drop
 from tests.host.hosted_postgres import DATABASE, LOGIN, PASSWORD, HostedPostgres, hosted_postgres, issue
@@ -179,6 +180,25 @@ def test_wrong_settings_leave_the_service_alone(start):
     house.addresses.servers[ADDRESS, port] = server
     assert not deploy(PROVIDER, "tls=require")["athens"].failed
     site.write()
+
+
+@pytest.mark.soak
+def test_wrong_settings_with_a_new_password_are_one_problem(start):
+    site = start("sparta")
+    house, login = site.house, site.psql("SELECT session_user")
+    house.run("rotate", "shop@athens.database")
+    house.publish("Rotate the password")
+    house.deploy()
+    for node in (VAULT, "sparta", VAULT):  # the server has the new login before the service learns of it
+        house.world.pull(node)
+    house.run("set", PROVIDER, "tls=disable")
+    house.publish("Change a setting")
+    house.deploy()
+    house.world.pull(VAULT)
+    assert [each.reason for each in house.world.pull("athens").conditions] == [Reason.VALUE_WITHHELD]
+    assert site.psql("SELECT session_user") != login
+    site.edit("set", PROVIDER, "tls=verify-full")
+    site.check()
 
 
 @pytest.mark.soak

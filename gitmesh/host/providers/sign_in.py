@@ -28,6 +28,7 @@ from gitmesh.host.fill.holes import (
     UnfilledHoleError,
     Values,
 )
+from gitmesh.host.fill.result import WithheldValue
 from gitmesh.host.providers.admin_secrets import MAX_ERROR_LENGTH
 from gitmesh.host.providers.login_checks import NoCheckError, authenticate
 from gitmesh.host.providers.provision import ProvisionResult, confirms_value
@@ -35,6 +36,8 @@ from gitmesh.trust.documents import Confirm
 
 TESTED_FIELDS = "var/lib/gitmesh/tested-fields.json"
 """The file that keeps `tested` between pulls."""
+_UNTESTED = ""
+"""Matches no fingerprint. Without any entry, the fields that a service uses count as tested."""
 
 
 def sign_in_all(
@@ -46,13 +49,14 @@ def sign_in_all(
     provision_result: ProvisionResult,
     healthy: Collection[str] = (),
     outdated: Collection[str] = (),
-    withheld: Collection[str] = (),
+    withheld: Collection[WithheldValue] = (),
     tested: dict[str, str] | None = None,
 ) -> None:
     """Test each consumer credential once per version, recording the outcome in `provision_result`.
 
     A test is repeated when its fields change. `tested` has their last fingerprint by secret, and is updated.
-    `withheld` consumers do not use their new fields yet, and already have a condition that says why.
+    A consumer with a `withheld` value does not use its new fields yet, so none of its tests is repeated. The
+    withheld requirement is not tested at all, because a condition already says what is wrong with it.
 
     If a contract has no login check, a new value is confirmed once its consumer is listed in `healthy` (D2).
     `outdated` consumers still run an old container, so they confirm no step of a rotation.
@@ -60,6 +64,7 @@ def sign_in_all(
     filler, tested = Filler(declaration, values), {} if tested is None else tested
     transferring = {each.as_ for each in declaration.transfers.values()}
     for id_, spec in sorted(declaration.assignments.items()):
+        unusable = {each.requirement for each in withheld if each.assignment == id_}
         for name, check in spec.checks.items():
             value, last = values.secrets.get(check.secret), confirmed.get(check.secret)
             if value is not None and name in spec.moving and value.by not in (None, spec.moving[name]):
@@ -79,9 +84,11 @@ def sign_in_all(
             if is_repeated := has_signed_in(last, value):
                 # The value stays confirmed even if the test fails, because the service may have used it.
                 _confirm_sign_in(provision_result, check.secret, value)
-                if tested.setdefault(check.secret, mark) == mark or spec.stopped or id_ in withheld:
+                uses_fields = not (spec.stopped or unusable)
+                last_mark = tested.setdefault(check.secret, mark if uses_fields else _UNTESTED)
+                if last_mark == mark or not uses_fields:
                     continue
-            if moves and id_ in outdated:
+            if name in unusable or (moves and id_ in outdated):
                 continue
             try:
                 with suppress(SessionLimitError):  # the login is valid

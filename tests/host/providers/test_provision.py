@@ -37,6 +37,7 @@ from gitmesh.host.adapters.base import (
     server_address,
 )
 from gitmesh.host.fill.holes import SecretValue, Values
+from gitmesh.host.fill.result import WithheldValue
 from gitmesh.host.providers import backends
 from gitmesh.host.providers import sign_in as under_test
 from gitmesh.host.providers.login_checks import NoCheckError
@@ -659,18 +660,56 @@ def test_sign_in_is_repeated_until_changed_fields_work(monkeypatch: pytest.Monke
     assert attempts == ["1", "2", "2", "3"]
 
 
-def test_withheld_service_tests_its_new_fields_only_once_it_uses_them(monkeypatch):
-    attempts, tested, confirmed = [], {}, {}
-    monkeypatch.setattr(under_test, "authenticate", lambda _, fields, *__, **___: attempts.append(fields))
+def sign_in_with_port(port, result_before, tested, withheld=None, version=1):
+    """Return the outcome for a reader with that `port`, whose requirement `withheld` holds it back."""
     spec = READER.assignments["gitea@athens"]
-    for port, withheld, expected in (("1", (), 1), ("2", {"gitea@athens"}, 1), ("2", (), 2)):
-        checks = {name: replace(each, fields={"port": port}) for name, each in spec.checks.items()}
-        declaration = replace(READER, assignments={"gitea@athens": replace(spec, checks=checks)})
-        result, values = ProvisionResult(), Values({TO: secret(1)})
-        options = {"confirmed": confirmed, "provision_result": result, "withheld": withheld, "tested": tested}
-        sign_in_all(declaration, {"gitea@athens"}, values, **options)
-        confirmed = result.confirms
-        assert confirmed[TO].authenticated and len(attempts) == expected
+    checks = {name: replace(each, fields={"port": port}) for name, each in spec.checks.items()}
+    declaration = replace(READER, assignments={"gitea@athens": replace(spec, checks=checks)})
+    result = ProvisionResult()
+    sign_in_all(
+        declaration,
+        {"gitea@athens"},
+        Values({TO: secret(version)}),
+        confirmed=result_before.confirms,
+        provision_result=result,
+        withheld=[WithheldValue("gitea@athens", "postgres@sparta", withheld, "why")] if withheld else [],
+        tested=tested,
+    )
+    return result
+
+
+@pytest.mark.parametrize("remembers_fields", [True, False])
+@pytest.mark.parametrize("withheld", ["database", "mail"])
+def test_withheld_service_tests_its_new_fields_only_once_it_uses_them(
+    monkeypatch, withheld, remembers_fields
+):
+    ports, tested = [], {}
+    monkeypatch.setattr(
+        under_test, "authenticate", lambda _, fields, *__, **___: ports.append(fields["port"])
+    )
+    result = sign_in_with_port("1", ProvisionResult(), tested)
+    if not remembers_fields:
+        tested.clear()
+    for requirement, expected in (
+        (withheld, ["1"]),
+        (withheld, ["1"]),
+        (None, ["1", "2"]),
+        (None, ["1", "2"]),
+    ):
+        result = sign_in_with_port("2", result, tested, requirement)
+        assert result.confirms[TO].authenticated and ports == expected
+
+
+@pytest.mark.parametrize("error", [RejectedError("no encryption"), BackendDownError("no route")])
+def test_withheld_settings_do_not_also_fail_a_new_password(monkeypatch, error):
+    monkeypatch.setattr(under_test, "authenticate", lambda *_, **__: fails(error)())
+    result = sign_in_with_port("2", ProvisionResult(), {}, "database", version=2)
+    assert (result.failed, result.waiting, result.confirms) == ([], [], {})
+
+
+def test_service_that_is_withheld_for_another_requirement_confirms_a_new_password(monkeypatch):
+    monkeypatch.setattr(under_test, "authenticate", lambda *_, **__: None)
+    assert sign_in_with_port("1", ProvisionResult(), {}, "mail", version=2).confirms[TO].authenticated
 
 
 @pytest.mark.parametrize("is_restoring", [True, False])

@@ -77,7 +77,7 @@ def provide(node: LocalNode, admitted: AdmitResult, applied: ApplyStepResult) ->
         provision_result=provision_result,
         healthy=summary.stopped.union(summary.works),
         outdated={each.assignment for each in summary.outcomes if each.deferred or each.updating},
-        withheld={each.assignment for each in admitted.declaration.withheld},
+        withheld=admitted.declaration.withheld,
         tested=tested,
     )
     if tested != stored:
