@@ -10,6 +10,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import unicodedata
+from collections.abc import Iterator
 from itertools import chain
 
 import msgspec
@@ -30,7 +31,14 @@ _ENCODER = msgspec.json.Encoder(order="sorted", enc_hook=str.__str__)
 
 
 class NotCanonicalError(Exception):
-    """A value or encoding that is not canonical. The message never quotes the input."""
+    """A value or encoding that is not canonical. The message never quotes the input.
+
+    `texts` are the strings that are not NFC.
+    """
+
+    def __init__(self, message: str, texts: tuple[str, ...] = ()) -> None:
+        super().__init__(message)
+        self.texts = texts
 
 
 def encode(value: Json) -> bytes:
@@ -42,10 +50,21 @@ def encode(value: Json) -> bytes:
         raise NotCanonicalError("a string contains a lone surrogate") from None
     except TypeError:
         raise NotCanonicalError("a key is not a string") from None
-    if not blob.isascii() and not unicodedata.is_normalized("NFC", blob.decode()):
-        # An escape such as `\n` before a combining mark only looks composable, so check the raw strings.
-        _check_nfc(value)
+    if blob.isascii() or unicodedata.is_normalized("NFC", blob.decode()):
+        return blob
+    # An escape such as `\n` before a combining mark only looks composable, so check the raw strings.
+    if texts := tuple(_texts_outside_nfc(value)):
+        raise NotCanonicalError("a string is not in Unicode NFC form", texts)
     return blob
+
+
+def normalise_texts(value: Json) -> Json:
+    """Return `value` with strings that `encode` accepts. Use this only for text that people read."""
+    if isinstance(value, str):
+        return unicodedata.normalize("NFC", value.encode(errors="backslashreplace").decode())
+    if isinstance(value, dict):
+        return {normalise_texts(key): normalise_texts(each) for key, each in value.items()}
+    return [normalise_texts(each) for each in value] if isinstance(value, list | tuple) else value
 
 
 def decode(blob: bytes, limit: int = DEFAULT_LIMIT) -> Json:
@@ -110,15 +129,11 @@ def _check_structure(value: Json) -> None:
     raise NotCanonicalError(f"nested deeper than {MAX_DEPTH} levels")
 
 
-def _check_nfc(value: Json) -> None:
-    """Reject strings that are not NFC. `value` must have passed `_check_structure`."""
+def _texts_outside_nfc(value: Json) -> Iterator[str]:
+    """Yield the keys and strings that are not NFC. `value` must have passed `_check_structure`."""
     if isinstance(value, str):
         if not unicodedata.is_normalized("NFC", value):
-            raise NotCanonicalError("a string is not in Unicode NFC form")
-    elif isinstance(value, dict):
-        for key, each in value.items():
-            _check_nfc(key)
-            _check_nfc(each)
-    elif isinstance(value, list | tuple):
-        for each in value:
-            _check_nfc(each)
+            yield value
+    elif isinstance(value, dict | list | tuple):
+        for each in value.items() if isinstance(value, dict) else value:
+            yield from _texts_outside_nfc(each)

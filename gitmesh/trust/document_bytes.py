@@ -50,7 +50,8 @@ def payload_of(document: SignedDocument) -> dict[str, Json]:
     payload = encode_document(document, strict=True)
     if document.KIND is DocumentKind.DEPLOY and "formats" in payload:
         payload["v"] = _VERSION_WITH_FORMATS
-    return payload
+    # A report quotes file names and programs' output, which must not prevent it from being sent.
+    return canonical.normalise_texts(payload) if document.KIND is DocumentKind.REPORT else payload
 
 
 def sign_document(document: SignedDocument, keys: Sequence[Signer]) -> bytes:

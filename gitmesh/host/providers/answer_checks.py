@@ -7,8 +7,9 @@ from collections.abc import Iterator, Mapping
 
 from gitmesh.core.contract.values import check_value
 from gitmesh.core.model.declaration import ConsumerSpec, Declaration
-from gitmesh.core.model.mesh import Schema
+from gitmesh.core.model.mesh import Json, Schema
 from gitmesh.host.adapters.base import Answers
+from gitmesh.trust import canonical
 
 _FIELD_NAME = re.compile(r"[a-z][a-z0-9_.-]{0,22}", re.ASCII)
 """The unknown names that a report may quote. Longer ones could be secrets."""
@@ -25,7 +26,7 @@ def answer_schemas(declaration: Declaration, consumer: ConsumerSpec) -> Mapping[
 
 def answer_problem(schemas: Mapping[str, Schema], answers: Answers) -> str:
     """Return why the consumer would reject `answers`, without quoting a value; empty if they are valid."""
-    return "; ".join(_field_problems(schemas, answers)) if schemas else ""
+    return "; ".join(_field_problems(schemas, answers))
 
 
 def _field_problems(schemas: Mapping[str, Schema], answers: Answers) -> Iterator[str]:
@@ -34,17 +35,32 @@ def _field_problems(schemas: Mapping[str, Schema], answers: Answers) -> Iterator
             yield f"`{name}` is missing"
         elif problem := check_value(schema, answers[name]):
             yield f"`{name}`: {problem}"
-    if unknown := min(answers.keys() - schemas.keys(), default=""):
-        field = f"`{unknown}`" if _FIELD_NAME.fullmatch(unknown) else "a field"
-        yield f"{field} is not listed in the module's `answers`"
+    if schemas and (unknown := min(answers.keys() - schemas.keys(), default="")):
+        yield f"{_describe_field(unknown)} is not listed in the module's `answers`"
+    for name, value in sorted(answers.items()):
+        if problem := _why_unsignable(name, value):
+            yield f"{_describe_field(name)} cannot be published: {problem}"
+
+
+def _describe_field(name: str) -> str:
+    return f"`{name}`" if _FIELD_NAME.fullmatch(name) else "a field"
+
+
+def _why_unsignable(name: str, value: Json) -> str:
+    try:
+        canonical.encode({"assignments": {"consumer": {"requirement": {name: value}}}})  # as it is published
+    except canonical.NotCanonicalError as error:
+        return str(error)
+    return ""
 
 
 def valid_fields(schemas: Mapping[str, Schema], answers: Answers) -> Answers:
     """Return `answers` without rejected fields, which a program that reuses its answers would repeat."""
+    signable = {name: value for name, value in answers.items() if not _why_unsignable(name, value)}
     if not schemas:
-        return answers
+        return signable
     return {
         name: value
-        for name, value in answers.items()
+        for name, value in signable.items()
         if name in schemas and check_value(schemas[name], value) is None
     }

@@ -134,6 +134,14 @@ def test_an_answer_that_nobody_reads_is_not_validated(tmp_path):
     assert DeskNode(tmp_path).pull(declare(reads=False), FAULTS[0][0])[0] == []
 
 
+@pytest.mark.parametrize("answer", ['"u\\u0308"', '"\\ud800"', "1.5", "NaN", str(2**53), "[" * 63 + "]" * 63])
+def test_an_answer_that_cannot_be_signed_fails_only_its_provider(tmp_path, answer):
+    node = DeskNode(tmp_path)
+    failed, published = node.pull(declare("0.4.0"), f"""printf %s '{answer}' > "$2/answer/id.json" """)
+    assert [subject for subject, _ in failed] == [DESK] and published is None
+    assert node.pull(declare("0.4.0", fixed=True), REUSE) == ([], {"id": VALID})
+
+
 def narrowed_node(folder):
     """Return a node whose issued secret is in use, and whose answer a new `narrow` has rejected."""
     node, narrowed = DeskNode(folder, issues=True), declare(issues=True, narrow=True)
