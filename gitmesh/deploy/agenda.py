@@ -13,7 +13,7 @@ from msgspec import Struct
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.blockers import find_blocker
-from gitmesh.deploy.content import bound_files, build_deploy_files
+from gitmesh.deploy.content import bound_files
 from gitmesh.deploy.oversized import SHRINK_HINT, describe_oversized
 from gitmesh.deploy.pending import (
     WARN_BEFORE,
@@ -32,6 +32,7 @@ from gitmesh.deploy.rebuild_approval import (
     rebuild_approval,
 )
 from gitmesh.deploy.remote_state import Origin, RemoteState
+from gitmesh.deploy.resolve_commit import compose_or_refuse
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.trust.counters import IMPLAUSIBLE_SEQ
 from gitmesh.trust.documents import Approval, Role, Root, SourceCommit
@@ -232,7 +233,10 @@ class Reviewer(Struct, frozen=True):
             raise UnresolvedMainError(refusals, state.tree.files)
         if awaited := find_blocker(state):
             raise UnsignableError(f"main cannot be approved yet: {awaited.message}", awaited.command)
-        files = bound_files(build_deploy_files(resolution, state.tree.files))
+        composed, refusals = compose_or_refuse(resolution, state.tree.files)
+        if refusals:
+            raise UnresolvedMainError(refusals, state.tree.files)
+        files = bound_files(composed)
         if oversized := describe_oversized(files):
             raise UnsignableError(oversized, SHRINK_HINT)
         approval = self._new_approval(state, base, files, state.source, pending)

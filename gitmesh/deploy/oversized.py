@@ -10,7 +10,7 @@ from gitmesh.core.model import size_limits
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.network import NETWORK_PATH
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, relocate_refusal
-from gitmesh.deploy.content import build_deploy_files
+from gitmesh.deploy.resolve_commit import compose_or_refuse
 from gitmesh.repo.git.lazy_files import entries_of
 
 if TYPE_CHECKING:
@@ -34,12 +34,13 @@ def size_refusals(resolution: Resolution, files: Mapping[str, bytes]) -> tuple[R
     """Compose the deploy of the mesh's `files`, and refuse its oversized documents, once for each cause."""
     mesh = resolution.mesh
     by_cause: dict[At, Refusal] = {}
-    for document, problem in _exceeded_limits(build_deploy_files(resolution, files)):
+    composed, refusals = compose_or_refuse(resolution, files)
+    for document, problem in _exceeded_limits(composed):
         inputs = sorted(_input_files(mesh, files, document).items(), key=lambda each: (-each[1][0], each[0]))
         largest = ", ".join(f"{path} ({size:,} bytes)" for path, (size, _) in inputs[:_MAX_NAMED_FILES])
         message, (_, (_, at)) = f"{problem}; the largest files in it are {largest}", inputs[0]
         by_cause.setdefault(at, Refusal(Code.FILE_TOO_LARGE, document, message, at, answers=_FIXES))
-    return tuple(relocate_refusal(each, mesh.dropped_in) for each in by_cause.values())
+    return refusals or tuple(relocate_refusal(each, mesh.dropped_in) for each in by_cause.values())
 
 
 def _exceeded_limits(files: Mapping[str, bytes]) -> Iterator[tuple[str, str]]:

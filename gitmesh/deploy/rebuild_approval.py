@@ -8,7 +8,7 @@ from msgspec import Struct, field
 
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.deploy.content import RECORD_PATH, approved_files, bound_files, build_deploy_files, full_record
+from gitmesh.deploy.content import RECORD_PATH, approved_files, bound_files, full_record
 from gitmesh.deploy.pending import (
     PendingApproval,
     build_approval,
@@ -19,6 +19,7 @@ from gitmesh.deploy.pending import (
 )
 from gitmesh.deploy.remote_state import RemoteState
 from gitmesh.deploy.replay import replay_record
+from gitmesh.deploy.resolve_commit import compose_or_refuse
 from gitmesh.deploy.revocations import describe_revoked_recipient
 from gitmesh.repo.git.log import commits, first_revert, is_ancestor
 from gitmesh.repo.git.transport import RepoError
@@ -157,9 +158,10 @@ def rebuild_approval(
         resolution, files = None, base.files
     else:
         resolution, refusals = state.resolve()
+        composed, refusals = ({}, refusals) if refusals else compose_or_refuse(resolution, state.tree.files)
         if refusals:
             raise StaleApprovalError("is for a commit that does not resolve against the current deployment")
-        files = bound_files(build_deploy_files(resolution, state.tree.files))
+        files = bound_files(composed)
         if recipient := describe_revoked_recipient(remote_state, state, base.files, files):
             raise StaleApprovalError(f"would give secrets to {recipient}")
     expected = build_approval(

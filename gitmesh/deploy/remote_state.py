@@ -21,6 +21,7 @@ from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
 from gitmesh.deploy.content import approved_record, full_record
 from gitmesh.deploy.irreversible import first_missing_root, has_next_root, missing_root_refusal
 from gitmesh.deploy.publish import FetchedRefs, branch_refs, fetch_deploy_refs, fetch_main, remember_tips
+from gitmesh.deploy.resolve_commit import resolve_commit
 from gitmesh.repo.git.cached_tree import open_cached_tree
 from gitmesh.repo.git.history import blob_ids_at, files_at, first_parents, removed_files
 from gitmesh.repo.git.lazy_files import filter_files
@@ -28,7 +29,7 @@ from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.objects import tree_of
 from gitmesh.repo.git.transport import Access, DamagedRepoError, RepoError, rebuild, without_credentials
 from gitmesh.repo.git.tree import Tree
-from gitmesh.repo.load.commit import load
+from gitmesh.repo.load.commit import load_or_refuse
 from gitmesh.trust import canonical
 from gitmesh.trust.anchor import Anchor, root_chain
 from gitmesh.trust.counters import IMPLAUSIBLE_SEQ, RESTORE_GAP, Counters, HighWaterMark
@@ -129,7 +130,7 @@ class RemoteState(Struct, frozen=True):
         if commit == self.commit:
             return replace(self, upon=record)
         tree = open_cached_tree(self.cache, commit)
-        mesh, refused = load(tree.files, unread=tree.refusals)
+        mesh, refused = load_or_refuse(tree.files, unread=tree.refusals)
         roots = _root_files(tree.files)
         state = self._with_roots(roots, newest_root(roots))
         return replace(state, commit=commit, tree=tree, mesh=mesh, refused=tuple(refused), upon=record)
@@ -184,10 +185,9 @@ class RemoteState(Struct, frozen=True):
 
     def resolve(self) -> tuple[Resolution, tuple[Refusal, ...]]:
         """Resolve main with `record`. Return the resolution and all refusals. Raises `VerificationError`."""
-        from gitmesh.core.resolve.resolver import resolve  # imported late because `status` rarely resolves
-
-        resolution = resolve(self.mesh, self.record)
-        return resolution, sort_refusals([*self.tree.refusals, *self.refused, *resolution.refusals])
+        refused = [*self.tree.refusals, *self.refused]
+        resolution = resolve_commit(self.mesh, self.record, self.tree.files, is_refused=bool(refused))
+        return resolution, sort_refusals([*refused, *resolution.refusals])
 
 
 def _next_seq(last: HighWaterMark, kind: str, change: str) -> int:
@@ -237,7 +237,7 @@ class Origin(Struct, frozen=True):
         if commit is None:
             raise RepoError(f"{without_credentials(self.url)} has no branch main", "git push origin main")
         tree = open_cached_tree(self.cache, commit)
-        mesh, refused = load(tree.files, unread=tree.refusals)
+        mesh, refused = load_or_refuse(tree.files, unread=tree.refusals)
         refs = fetch_deploy_refs(self.cache, self.url, branch_refs(mesh), self.access, readers=readers)
         roots, root_error = self._select_roots(commit, tree.files, refs.files)
         if root_error and all(each.code is not Code.ROOT_BAD for each in refused):

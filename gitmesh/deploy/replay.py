@@ -22,10 +22,11 @@ from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import CANNOT_RUN
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.deploy.confirmed_facts import revertible_upgrades
+from gitmesh.deploy.resolve_commit import resolve_commit
 from gitmesh.repo.git.history import first_parents
 from gitmesh.repo.git.log import commits, main_line
 from gitmesh.repo.git.tree import open_tree
-from gitmesh.repo.load.commit import load
+from gitmesh.repo.load.commit import load_or_refuse
 from gitmesh.trust.counters import RESTORE_GAP
 
 
@@ -105,7 +106,7 @@ def _replay_commits(cache: Path, record: Record, history: Sequence[str]) -> tupl
         tree = open_tree(cache, each)
         if "trust/1.root.json" not in tree.files:
             continue
-        mesh, refused = load(tree.files, unread=tree.refusals)
+        mesh, refused = load_or_refuse(tree.files, unread=tree.refusals)
         if tree.refusals or {one.code for one in refused} - CANNOT_RUN:
             continue
         if record != EMPTY:  # only an empty record starts in the newest formats
@@ -119,7 +120,7 @@ def _replay_commits(cache: Path, record: Record, history: Sequence[str]) -> tupl
             )
         mesh = replace(mesh, purges=tuple(id_ for id_ in mesh.purges if id_ not in unmatched))
         for before in _candidate_records(record, unmatched):
-            resolution = resolve(mesh, before)
+            resolution = resolve_commit(mesh, before, tree.files, is_refused=False)
             if resolution.refusals:
                 continue
             if each != history[-1] and resolution.record.gitmesh != before.gitmesh:

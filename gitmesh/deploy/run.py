@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 from msgspec import Struct
@@ -45,6 +46,7 @@ from gitmesh.deploy.rebuild_approval import (
 )
 from gitmesh.deploy.remote_state import Origin, RemoteState, describe_pending_root
 from gitmesh.deploy.reports import departing_outcomes
+from gitmesh.deploy.resolve_commit import compose_or_refuse
 from gitmesh.deploy.restore import advice_on_refusal, check_not_behind, restore_deploy, with_replayed_record
 from gitmesh.deploy.revocations import is_new_vault_revoked
 from gitmesh.deploy.rollout import continue_rollout, finished_rollouts, plan_rollout
@@ -169,7 +171,10 @@ class Controller(Struct, frozen=True):
         self.on_progress("resolving main")
         resolution, refusals = with_replayed_record(self._remote, remote_state).resolve()
         blocker = None if refusals else _main_blocker(remote_state)
-        files = {} if refusals or blocker else self._build_files(remote_state, resolution)
+        files: Mapping[str, bytes] = {}
+        if not (refusals or blocker):
+            build = partial(self._build_files, remote_state)
+            files, refusals = compose_or_refuse(resolution, remote_state.tree.files, build)
         by_nodes = find_reader_blocker(self._remote, remote_state, resolution.formats, files)
         if by_nodes:
             blocker, files = by_nodes, {}
@@ -196,9 +201,11 @@ class Controller(Struct, frozen=True):
             return self._publish_renewal_only(remote_state, result, queue)
         return self._publish_approved(remote_state, result, bound_files(files), queue)
 
-    def _build_files(self, state: RemoteState, resolution: Resolution) -> Mapping[str, bytes]:
+    def _build_files(
+        self, state: RemoteState, resolution: Resolution, files: Mapping[str, bytes]
+    ) -> Mapping[str, bytes]:
         memo = self.cache / "inputs.json"
-        return update_deploy_files(resolution, state.tree.files, state.seen.files, memo, self.on_progress)
+        return update_deploy_files(resolution, files, state.seen.files, memo, self.on_progress)
 
     def _publish_confirmations(self, remote_state: RemoteState) -> tuple[str, ...]:
         """Publish the confirmations that main may depend on before resolving it. Return the pushed refs.

@@ -71,6 +71,8 @@ def test_every_code_has_a_case() -> None:
         Code.SCRIPT_CRLF.value,
         # Only a warning. See tests/cli/commands/test_fleet_settings.py.
         Code.SETTING_UNUSED.value,
+        # Only a bug causes it. See tests/deploy/test_unpublishable.py.
+        Code.INTERNAL_ERROR.value,
     }
     assert {code.value for code in Code} - covered - elsewhere == set()
     assert covered <= {code.value for code in Code}

@@ -25,6 +25,7 @@ NOT_RUN = {
     Code.FILE_TOO_LARGE: "a page of more than 256 KiB is none; tests/repo/git/test_tree.py has the file",
     Code.SCRIPT_CRLF: "a page has no CRLF; tests/catalogue/test_check_vs_lint.py has the file",
     Code.SETTING_UNUSED: "only a warning; see tests/cli/commands/test_fleet_settings.py",
+    Code.INTERNAL_ERROR: "only a bug causes it; see tests/deploy/test_unpublishable.py",
     Code.NAME_WRITTEN_OUT: _LINTED,
     Code.PATH_WRITTEN_OUT: _LINTED,
 }

@@ -17,9 +17,10 @@ from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.format_versions import is_strict
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Json, Mesh
-from gitmesh.core.plan.mesh_plan import plan_mesh
+from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
 from gitmesh.core.plan.shared_files import changed_modules
 from gitmesh.core.resolve.grants import HOST_JOB
+from gitmesh.deploy.resolve_commit import compose_or_refuse
 from gitmesh.repo.load.catalogues import FILE as PINS
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import add, drop, put
@@ -144,10 +145,23 @@ def service_differs(one: Checkout, other: Checkout, id_: str) -> bool:
     """Return whether two versions of the mesh run the service differently, or have different refusals."""
     if one is other:
         return False
+    if plan := plan_between(one, other):
+        return id_ in plan.affected
+    old_refusals, new_refusals = one.resolve()[1], other.resolve()[1]
+    return not old_refusals or old_refusals != new_refusals
+
+
+def plan_between(one: Checkout, other: Checkout) -> MeshPlan | None:
+    """Return the plan from `one` to `other`, or None if either cannot be deployed."""
     (before, old_refusals), (after, new_refusals) = one.resolve(), other.resolve()
     if old_refusals or new_refusals:
-        return old_refusals != new_refusals
-    return id_ in plan_mesh(before, after).affected
+        return None
+    try:
+        return plan_mesh(before, after)
+    except Exception:  # a rollback must be able to undo a commit that the controller refuses for this error
+        if compose_or_refuse(before, one.files)[1] or compose_or_refuse(after, other.files)[1]:
+            return None
+        raise
 
 
 def _edited(checkout: Checkout, changes: Changes) -> Checkout:

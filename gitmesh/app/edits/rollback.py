@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from msgspec import Struct
 
 from gitmesh.app.checks.plan import PlannedChange, plan_checkout
-from gitmesh.app.edits.earlier_config import choice_keys, keeps_module_edits, kept_shared_files
+from gitmesh.app.edits.earlier_config import choice_keys, keeps_module_edits, kept_shared_files, plan_between
 from gitmesh.app.edits.rollback_target import (
     EarlierVersion,
     SkippedConfig,
@@ -33,7 +33,7 @@ from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.replicas import all_copies
 from gitmesh.core.model.schedule import RELEASE
-from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
+from gitmesh.core.plan.mesh_plan import MeshPlan
 from gitmesh.core.resolve.choose import follows_choose
 from gitmesh.text.wording import join_with_and
 
@@ -176,9 +176,9 @@ def _is_about(subject: str, id_: str) -> bool:
 
 def _other_services(checkout: Checkout, restored: Checkout, from_deployed: MeshPlan, id_: str) -> list[str]:
     """Return the other services that change, except providers that only adjust to the service `id_`."""
-    (before, refusals), (after, _) = checkout.resolve(), restored.resolve()
+    before, after = checkout.resolve()[0], restored.resolve()[0]
     # The plan from the deployed commit would include other people's undeployed changes.
-    plan = from_deployed if refusals else plan_mesh(before, after)
+    plan = plan_between(checkout, restored) or from_deployed
     providers = {*before.record.of(id_).providers.values(), *after.record.of(id_).providers.values()}
     leads = all_copies(after.record) | all_copies(before.record)
     for cause in plan.causes:

@@ -16,9 +16,10 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.refusal import Code
 from gitmesh.deploy.agenda import Agenda, Reviewer, UnsignableError
 from gitmesh.deploy.blockers import find_approval_blocker, find_blocker, find_reader_blocker
-from gitmesh.deploy.content import SIGNED_PATHS, build_deploy_files
+from gitmesh.deploy.content import SIGNED_PATHS
 from gitmesh.deploy.irreversible import unverified_slice
 from gitmesh.deploy.remote_state import Origin, RemoteState
+from gitmesh.deploy.resolve_commit import compose_or_refuse
 from gitmesh.repo.git.log import commits
 from gitmesh.text.wording import pluralize
 from gitmesh.trust.verify import Head
@@ -119,6 +120,7 @@ def main_conditions(
         return [escalate_overdue(Condition(MAIN, reason, f"{ahead} and {more}", since=began), now)]
 
     resolution, refusals = main.resolve()
+    files, refusals = ({}, refusals) if refusals else compose_or_refuse(resolution, main.tree.files)
     if refusals:
         more = f" (and {pluralize(len(refusals) - 1, 'more refusal')})" if refusals[1:] else ""
         return conditions(
@@ -137,7 +139,6 @@ def main_conditions(
             Condition(MAIN, Reason.AWAITS_DEPLOY, f"{ahead}; its deploy has just been published", since=now)
         ]
     published = {path: blob for path, blob in main.seen.files.items() if path not in SIGNED_PATHS}
-    files = build_deploy_files(resolution, main.tree.files)
     if not (agenda.all if agenda else published != {**files, **main.roots}):
         return []
     with origin.lock():

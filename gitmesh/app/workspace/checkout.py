@@ -21,7 +21,7 @@ from gitmesh.repo.git.approved_commit import approved_commit, fetch_deployed
 from gitmesh.repo.git.last_record import last_record
 from gitmesh.repo.git.run import query_git
 from gitmesh.repo.git.tree import open_staged, open_tree, open_working_tree, unmerged_files
-from gitmesh.repo.load.commit import load
+from gitmesh.repo.load.commit import load_or_refuse
 from gitmesh.repo.yaml.cache import Cache
 from gitmesh.repo.yaml.git_artifacts import unmerged_refusal
 from gitmesh.text.safe import safe
@@ -68,9 +68,9 @@ class Checkout(Struct, frozen=True, dict=True):
 
     @cached_property
     def _resolved(self) -> tuple[Resolution, tuple[Refusal, ...]]:
-        from gitmesh.core.resolve.resolver import resolve  # imported late because `status` rarely resolves
+        from gitmesh.deploy.resolve_commit import resolve_commit  # imported late: `status` rarely resolves
 
-        resolution = resolve(self.mesh, self.record)
+        resolution = resolve_commit(self.mesh, self.record, self.files, is_refused=bool(self.refused))
         # If mesh.yaml is invalid, its default release, domain and choices would cause spurious refusals.
         found = () if "mesh.yaml" in self.mesh.broken else resolution.refusals
         return resolution, sort_refusals([*self.refused, *found])
@@ -136,7 +136,7 @@ class Checkout(Struct, frozen=True, dict=True):
         files = {path: blob for path, blob in changed.items() if blob is not None}
         latest = self._latest_edit
         if not latest or latest[0].files != files:
-            mesh, refused = load(files, self.cache)
+            mesh, refused = load_or_refuse(files, self.cache)
             latest[:] = [replace(self, files=files, commit=None, mesh=mesh, refused=tuple(refused))]
         return latest[0]
 
@@ -170,7 +170,7 @@ def open_mesh(
     folder = find_mesh_folder(repo, revision)
     tree = open_staged(folder) if staged else open_tree(folder, revision, like.files.values() if like else ())
     cache = like.cache if like else Cache.of(folder)
-    mesh, refused = load(tree.files, cache, tree.refusals)
+    mesh, refused = load_or_refuse(tree.files, cache, tree.refusals)
     cache.keep()
     record, where = last_record(folder, mesh.branch, mesh.id)
     missing_note = _missing_record_note(folder, mesh, tree.files) if record is EMPTY else ""
@@ -204,7 +204,7 @@ def open_settings(repo: Path | None) -> Checkout:
     tree = open_working_tree(
         folder, ("assignments", "spreads", "values", "modules", "contracts", "catalogue")
     )
-    mesh, _ = load(tree.files, unread=tree.refusals)
+    mesh, _ = load_or_refuse(tree.files, unread=tree.refusals)
     return Checkout(
         folder=folder, files=tree.files, commit=None, mesh=mesh, refused=(), record=EMPTY, where=""
     )

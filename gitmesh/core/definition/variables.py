@@ -8,7 +8,7 @@ from functools import partial
 from msgspec import Struct
 
 from gitmesh.core.definition.checker import ModuleChecker
-from gitmesh.core.model.file_formats import UnwritableError, env_line
+from gitmesh.core.model.file_formats import UnwritableError, env_line, has_line_break_or_control
 from gitmesh.core.model.mesh import ConditionalPart, Container, EnvFile
 from gitmesh.core.model.reference import Text, with_placeholders
 from gitmesh.core.model.refusal import At, Code, RelatedPlace, drop_fix
@@ -57,6 +57,11 @@ def check_variables(checker: ModuleChecker, container: Container, name: str) -> 
             except UnwritableError as fault:
                 fix = "pass the value as a file, under `files` or as `{file: …}` under `env`"
                 checker.refuse(Code.SCHEMA, name, str(fault), part.place(*keys, variable).of_value(), fix)
+        for variable, value in part.of.env.items():
+            if isinstance(value, EnvFile) and has_line_break_or_control(value.prefix):
+                message = f"the prefix of `{variable}` contains a control character"
+                at = part.place("env", variable, "prefix").of_value()
+                checker.refuse(Code.SCHEMA, name, message, at, "remove that character")
 
 
 def _check_duplicates(checker: ModuleChecker, container: Container, name: str) -> None:

@@ -123,6 +123,8 @@ class Code(StrEnum):
     RELEASE_NEEDED = "release-needed"
     ROOT_BAD = "root-bad"
     SOPS_RULES = "sops-rules"
+    # A bug in gitmesh that one commit triggers (G5).
+    INTERNAL_ERROR = "internal-error"
 
 
 CANNOT_RUN = frozenset((Code.IMAGE_DIFFERS, Code.COMMAND_IGNORED, Code.SCRIPT_CRLF))

@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, TypeVar
 
+from msgspec.structs import replace
+
 from gitmesh.core.contract.builtin import SECRET_CONTRACT
 from gitmesh.core.contract.parse import parse_contract
 from gitmesh.core.definition.check import check_module
@@ -61,6 +63,7 @@ from gitmesh.repo.load.earlier_names import (
     requirement_renames,
     with_current_names,
 )
+from gitmesh.repo.load.failures import internal_error_refusal
 from gitmesh.repo.load.instances import derive_instances, module_location
 from gitmesh.repo.load.mesh_file import (
     CommitContents,
@@ -105,6 +108,7 @@ from gitmesh.repo.yaml.cache import Cache
 from gitmesh.repo.yaml.git_artifacts import artifact_refusal
 
 _T = TypeVar("_T")
+_NEEDED_TO_RENEW = ("mesh.yaml", "nodes/", "trust/")
 
 
 def load(
@@ -119,6 +123,37 @@ def load(
     loading = _CommitLoader(files, cache or Cache(), unread)
     mesh = loading.mesh()
     return mesh, [with_vendored_fixes(relocate_refusal(each, mesh.dropped_in)) for each in loading.refusals]
+
+
+def load_or_refuse(
+    files: Mapping[str, bytes], cache: Cache | None = None, unread: Iterable[Refusal] = ()
+) -> tuple[Mesh, list[Refusal]]:
+    """Like `load`, but refuse the commit after an unexpected error, and return what can still be loaded."""
+    failures: list[Refusal] = []
+    unread = list(unread)
+    while True:
+        try:
+            mesh, refused = load(files, cache, unread)
+        except _FileLoadError as failure:
+            suspects, refusal = {failure.file}, internal_error_refusal(failure.error, failure.file)
+        except Exception as error:
+            suspects = {each for each in files if not each.startswith(_NEEDED_TO_RENEW)} or set(files)
+            refusal = internal_error_refusal(error)
+            if not suspects:
+                raise
+        else:
+            return mesh, failures[:1] or refused  # the missing files would cause spurious refusals
+        failures.append(refusal)
+        unread += [replace(refusal, at=At(each)) for each in suspects]
+        files = {path: files[path] for path in files if path not in suspects}
+
+
+class _FileLoadError(Exception):
+    """An unexpected `error` while `file` was loaded."""
+
+    def __init__(self, file: str, error: Exception) -> None:
+        super().__init__(file)
+        self.file, self.error = file, error
 
 
 class _CommitLoader:
@@ -154,7 +189,12 @@ class _CommitLoader:
         key, refused = (file, self.files[file], *inputs), len(self.refusals)
         result: _T | None = self.cache.loaded.get(key)
         if result is None:
-            result = build()
+            try:
+                result = build()
+            except _FileLoadError:
+                raise
+            except Exception as error:
+                raise _FileLoadError(file, error) from error
             if len(self.refusals) == refused:
                 self.cache.loaded[key] = result
         return result

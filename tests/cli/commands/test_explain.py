@@ -29,7 +29,7 @@ def test_every_code_has_its_page(code: Code) -> None:
     assert re.findall(r"^## .*$", page, re.MULTILINE) == HEADINGS
     text, shows, ways = re.split("|".join(map(re.escape, HEADINGS)), page)
     assert len(re.findall(r"[.]\s", text)) >= 2, "what it means, in more than one sentence"
-    assert "```yaml\n" in shows
+    assert "```yaml\n" in shows or code is Code.INTERNAL_ERROR
     assert re.search(r"^- ", ways, re.MULTILINE)
     assert all(len(line) <= 120 for line in page.split("\n"))
     assert page.endswith(f"\nRule: {explain.rule(code.value)}\n")

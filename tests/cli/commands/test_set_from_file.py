@@ -179,8 +179,8 @@ def test_development_values_get_a_warning_without_the_value(name, value, count):
 
 @pytest.mark.parametrize("options", [(), ("--mesh",)])
 def test_many_variables_are_written_at_once(mesh, monkeypatch, options):
-    loads = Mock(wraps=checkout.load)
-    monkeypatch.setattr(checkout, "load", loads)
+    loads = Mock(wraps=checkout.load_or_refuse)
+    monkeypatch.setattr(checkout, "load_or_refuse", loads)
     for numbers, value in ((range(20), "4"), (range(10, 30), "true")):
         load(mesh, "app", "".join(f"N{each}={value}\n" for each in numbers), *options)
     assert loads.call_count < 20
