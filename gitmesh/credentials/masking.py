@@ -10,10 +10,11 @@ import json
 import re
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
+from itertools import filterfalse
 from urllib.parse import quote
 
 from gitmesh.credentials import patterns
-from gitmesh.credentials.words import BASIC_LOGIN, URL_CREDENTIAL, is_secret, random_words
+from gitmesh.credentials.words import BASIC_LOGIN, URL_CREDENTIAL, is_made_of_words, is_secret, random_words
 
 HIDDEN = "********"
 _MAX_LINE = 1000
@@ -119,7 +120,8 @@ def _find_credentials(text: str, known: Iterable[str]) -> Iterator[_Span]:
         for found in pattern.finditer(text):
             if not _PLACEHOLDER.fullmatch(found["value"]):
                 yield found.span("value")
-    for word in {*random_words(text), *(each for each in known if len(each) >= _MIN_KNOWN and each in text)}:
+    tokens = filterfalse(is_made_of_words, random_words(text))
+    for word in {*tokens, *(each for each in known if len(each) >= _MIN_KNOWN and each in text)}:
         yield from (found.span() for found in re.finditer(re.escape(word), text))
 
 

@@ -27,7 +27,8 @@ HOSTS = ("HOST", "HOSTNAME", "SERVER", "ADDR", "ADDRESS")
 KEY_FILE = r"[\w./-]+\.(?:pem|crt|cer|p12|pfx|jks|json)|(?:[\w./-]*/)?[\w-]+\.key"
 """The name of a key file."""
 PUBLIC_KEY = (
-    r"-----BEGIN (?:CERTIFICATE|[A-Z ]*PUBLIC KEY|X509 CRL|DH PARAMETERS)[A-Z ]*-----[\w+/=\s\\]+-----END"
+    r"-----BEGIN (?:CERTIFICATE|[A-Z ]*PUBLIC KEY|X509 CRL|DH PARAMETERS)[A-Z ]{0,20}-----"
+    r"[\w+/=\s\\]+-----END"
     r"|\b(?:ssh-(?:rsa|ed25519)|ecdsa-sha2-\w+) AAAA[\w+/]+=*"
 )
 """A certificate or public key, which looks random but is not secret."""
@@ -36,6 +37,7 @@ _BEFORE_SECRET = frozenset(("PRIVATE", "PUBLIC", "PUB", "DB")).union(
     *(WORD_LISTS[each] for each in ("secret", "others", "own", "api", "encrypts", "first", "keeps", "admits"))
 )
 """The words that can be joined to the front of a word for a secret."""
+_MAX_COMPOUND = 64
 
 
 @lru_cache(maxsize=4096)
@@ -50,10 +52,13 @@ def words(name: str) -> frozenset[str]:
     )
 
 
+@lru_cache(maxsize=256)  # `APIKEY` splits in two ways, so repeating it would take exponential time
 def _split_compound(word: str, endings: frozenset[str]) -> tuple[str, ...]:
     """Split `word` into known words, the last from `endings`. Return () if that is impossible."""
     if word in endings:
         return (word,)
+    if len(word) > _MAX_COMPOUND:
+        return ()
     for end in sorted((each for each in endings if word.endswith(each)), key=len, reverse=True):
         if before := _split_compound(word.removesuffix(end), _BEFORE_SECRET):
             return (*before, end)
@@ -96,13 +101,24 @@ _KEY = re.compile(r"(.*)(?:KEY|SECRET|SALT|PEPPER)S?")
 """A word for a key, capturing the purpose joined to its front."""
 _WORKERS = WORD_LISTS["workers"]
 _RANDOM = re.compile(r"[A-Za-z0-9+/_=]{16,}|eyJ[\w.-]{20,}")
-_PIECE = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|[0-9]+")
+_LETTERS = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
+_PIECE = re.compile(rf"{_LETTERS.pattern}|[0-9]+")
 _CONSONANT = "[b-df-hj-np-tv-xz]"
 _UNPRONOUNCEABLE = rf"(?i)(?!.?.?ql)(?={_CONSONANT}{{4}}|[qjxzv]{_CONSONANT}|{_CONSONANT}[qjxz])"
 _PAIRED = frozenset(each[0] + follower for each in WORD_LISTS["followers"] for follower in each[1:])
 _WORD = r"(?<![\w+/.:-])[\w+/]{16,}==?(?![\w=])|(?<!sha256:)(?<![\w+])(?<![\w+-]-)[\w+][\w+-]*(?:==?(?!\S))?"
 """Base64, or a word in a URL, path or list. Digests and `--long-option` names are excluded, but a key may
 start with one dash."""
+_TIMESTAMP = r"(?<![0-9])(?:20[0-9]{6,15}|1[0-9]{9}(?:[0-9]{3})?)(?![0-9])"
+_CAMEL_CASE = r"[A-Z]?[a-z]+(?:[0-9]?[A-Z][a-z]+)*"
+_NAME_PART = re.compile(
+    rf"[A-Za-z0-9]{{0,3}}|[0-9]{{4,6}}|{_TIMESTAMP}|(?:[A-Z]+|{_CAMEL_CASE})(?:[0-9]{{1,3}}|{_TIMESTAMP})?"
+)
+"""What an identifier has between two separators, such as `s3`, `0042`, `OAUTH2` or `AddUsers20240101`."""
+_MAX_ABBREVIATION = 4
+_MAX_WORD = 15
+_PASSPHRASE = re.compile(r"[0-9]?[A-Za-z]{3,}[0-9]?(?:-[0-9]?[A-Za-z]{3,}[0-9]?){2,}")
+"""Password managers join random words or syllables with hyphens, and attach a digit."""
 _HEX = re.compile(r"(?=[0-9-]*[a-f])[0-9a-f](?:-?[0-9a-f]){15}")
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _VALUE = re.compile(r"(?i)|true|false|yes|no|on|off|none|null|[0-9]{1,6}|/[^:]*|[0-9]+[smhd]")
@@ -226,6 +242,40 @@ def _lacks_words(text: str) -> bool:
     return joints >= 0.3 * max(sum(map(len, runs)), 12)
 
 
+def is_made_of_words(token: str) -> bool:
+    """Return whether `token` is an identifier with a few numbers, such as the name of a migration."""
+    parts = re.split("[_=-]", token)
+    if _PASSPHRASE.fullmatch(token) or not all(map(_is_name_part, parts)):
+        return False
+    pieces = _LETTERS.findall(token)
+    spoken = [each for each in pieces if len(each) > 2 and _is_word(each)]
+    abbreviations = [each for each in pieces if not _is_word(each)]
+    is_hexadecimal = not "".join(spoken).lower().strip("abcdef")
+    is_phrase = len(spoken) + len(re.findall(_TIMESTAMP, token)) > 1
+    return is_phrase and not is_hexadecimal and len(abbreviations) <= len(spoken)
+
+
+def _is_name_part(part: str) -> bool:
+    """Return whether `part` is a number, an abbreviation, or words with hardly any abbreviations."""
+    if not _NAME_PART.fullmatch(part):
+        return False
+    pieces = _LETTERS.findall(part)
+    unusual = [each for each in pieces if not _is_word(each)]
+    if any(len(each) > _MAX_ABBREVIATION for each in unusual):
+        return False
+    return len(part) <= _MAX_ABBREVIATION or len(unusual) <= len(part) // 16
+
+
+def _is_word(letters: str) -> bool:
+    """Return whether the letters follow each other as they do in words."""
+    allowed = 1 if len(letters) > _MAX_ABBREVIATION else 0
+    return 1 < len(letters) <= _MAX_WORD and _count_rare_pairs(letters) <= allowed
+
+
+def _count_rare_pairs(letters: str) -> int:
+    return sum(a + b not in _PAIRED for a, b in pairwise(letters.lower()))
+
+
 def random_words(text: str) -> list[str]:
     """Return the words that may be random by any test, longest first, so that none is written unreviewed."""
     found = re.findall(_WORD, re.sub(PUBLIC_KEY, " ", text))
@@ -241,7 +291,7 @@ def _has_rare_letter_pairs(word: str) -> bool:
     because they are full of acronyms.
     """
     runs, pieces = re.findall("[A-Za-z0-9]+", word), _PIECE.findall(word)
-    odd = sum(a + b not in _PAIRED for each in pieces if each.isalpha() for a, b in pairwise(each.lower()))
+    odd = sum(_count_rare_pairs(each) for each in pieces if each.isalpha())
     is_mixed = any(each[1:] != each[1:].lower() and each != each.upper() for each in runs)
     return is_mixed and odd > 1 and len(pieces) - len(runs) + odd >= 0.3 * sum(map(len, runs))
 

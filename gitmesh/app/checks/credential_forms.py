@@ -40,7 +40,7 @@ _REFERENCE = re.compile(r"^(?:[\\'\"]*\$|[<{`\[(]|%[s(]|@[./])|\$[{(]|^(?:(__|[%
 _SAMPLE = re.compile(r"(?i)change.?(?:me|it|this)|example|your|dummy|placeholder|replace|unused|insecure|xxx")
 _DESCRIPTION = re.compile(r"(?i)(?=.*(?:pass|pwd|secret|token|key|test|fake|default|admin|guest))[a-z_.-]+")
 _INDIRECT = re.compile(
-    rf"(?:~|\.\.?)/.*|(?:file|env|fd|vault|arn|secret):.*|.*://.*|[A-Z]+(?:_[A-Z]+)+|{KEY_FILE}"
+    rf"(?:~|\.\.?)/.*|(?:file|env|fd|vault|arn|secret):.*|(?>.*://).*|[A-Z]+(?:_[A-Z]+)+|{KEY_FILE}"
 )
 """A value that says where the credential is."""
 _CODE = re.compile(r"[\w.:]+[(\[].*|\w+\)|.*\.[*+].*|.*\s.*|[A-Za-z_]\w*(?:\.[A-Za-z_]\w*)+", re.DOTALL)
@@ -69,7 +69,7 @@ _PRIVILEGED = frozenset(("SECRET", "PRIVATE", "MASTER", "ADMIN"))
 _PUBLISHED_KEY = re.compile(r"pk[._]|phc_|pub[0-9a-f]{32}|AIza")
 """The keys of Stripe, Mapbox, PostHog, Datadog and Google that sites send to browsers."""
 _PRIVATE_KEY = re.compile(
-    r"-----BEGIN [A-Z ]*PRIVATE KEY[A-Z ]*-----(?:\s|\\n)+(?P<value>[\w+/=]{40,}(?:\s+[\w+/=]{40,})*)"
+    r"-----BEGIN [A-Z ]*PRIVATE KEY[A-Z ]{0,9}-----(?:\s|\\n)+(?P<value>[\w+/=]{40,}(?:\s+[\w+/=]{40,})*)"
 )
 _LIVE_KEY = re.compile(r"\b(?P<value>(?:[sr]k_live_|AGE-SECRET-KEY-1)\w{16,})")
 _URL_LOGIN = re.compile(rf"""://(?P<user>[^:/@\s"']*):(?P<value>{URL_CREDENTIAL})@""")

@@ -26,7 +26,7 @@ _OUTER_FRAMES = 3
 _COLOUR = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 _GROUP_MARGIN = re.compile(r"^ +[|+] ")
 """The margin of a Python exception group."""
-_BARE_LOCATION = re.compile(r"\t\S+[a-z>?]:\d+(?: \S+=?0x\S+)*$")
+_BARE_LOCATION = re.compile(r"\t\S+[a-z>?]:\d+(?: (?=\S+0x\S)\S++)*+$")
 """The second line of a frame whose first line names the function, as in Go."""
 _FRAME = re.compile(
     rf"\s+(?:at|from) \S|#\d+ \S|\s+\S.*[,n] line \d+(?:$|, in )|\S+:\d+:in (?!.*: )|{_BARE_LOCATION.pattern}"
@@ -37,7 +37,7 @@ _DECORATION = re.compile(
     r"|[\^~]+|[\]}],?|\+[-+ \d]+|Caused by:|(?:PHP )?Stack trace:"
     r"|(?:Exception Group )?Traceback \(most recent call last\):"
     r"|During handling of the above exception, .*|The above exception was the direct cause .*"
-    r"|goroutine \d+ .*\[.*\]:|runtime stack:|exit status \d+|[a-z][a-z0-9]{1,6} +0x[0-9a-f]+"
+    r"|goroutine \d+ [^[]*\[.*\]:|runtime stack:|exit status \d+|[a-z][a-z0-9]{1,6} +0x[0-9a-f]+"
     r"|Node\.js v[\d.]+|npm (?:notice|error|ERR!).*"
     r")$"
 )

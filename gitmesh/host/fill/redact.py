@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 import json
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from pathlib import Path
 from urllib.parse import quote, quote_plus
@@ -35,15 +35,19 @@ _REQUEST = re.compile(r'(?<="request":) ?\{"remote_(?:ip|addr)".*')
 """A visitor's address, query and headers in Caddy's output. The error message precedes them."""
 _LABELLED_SECRET = re.compile(
     r"((?:pass(?:word|wd|phrase)?|pwd|secret|token|[\w-]key|credentials?|authorization)[\"']?\s*(?:[=:]|\bis\b:?)\s*"
-    r"|\bkey=|--[\w-]*(?:pass(?:word)?|secret|token) +"
+    r"|\bkey=|--(?!-)[\w-]{0,64}(?:pass(?:word)?|secret|token) +"
     # SQL puts a password after "identified by", but Alembic the name of a revision.
     r"|(?:password|(?<!locate revision )identified by) +(?=[\"']))(?:.+)",
     re.IGNORECASE,
 )
 _URL_PASSWORD = re.compile(r"(?<=:)[^\s:/@]+(?=@)")
-_RANDOM = re.compile(r"(?=[A-Za-z+_=-]*[0-9])(?=[0-9+_=-]*[A-Za-z])[A-Za-z0-9+_=-]{20,}")
-"""A long token that mixes letters and digits."""
-_NOT_A_SECRET = re.compile(r"(?:missing|unknown|invalid) key: [a-z_.]+(?!\S)|revision identified by '\w+'")
+_LONG_TOKEN = re.compile(r"[A-Za-z0-9+_=-]{20,}")
+_JSON_ESCAPE = re.compile(r'\\(?:u[0-9A-Fa-f]{4}|["/\\])')
+_VARIABLE = r"[A-Z]{1,15}[0-9]?(?:_[A-Z]{1,15}[0-9]?)*"
+_NOT_A_SECRET = re.compile(
+    r"(?:missing|unknown|invalid) key: [a-z_.]+(?!\S)|revision identified by '\w+'"
+    rf"""|KeyError: (?:key not found: )?["']{_VARIABLE}["'](?: \(KeyError\))?"""
+)
 """Errors that would pass for credentials in a configuration file."""
 _KEY_LINE = re.compile(r"^\s*[A-Za-z0-9+/]{60,}={0,2}\s*$")
 """A line of a key whose first line is not quoted."""
@@ -94,7 +98,8 @@ def secret_masker(bundle: OpenedBundle | None) -> Callable[[str], str]:
 
     @cache
     def mask(message: str) -> str:
-        prefixes = (message[start : start + _MIN_MASKED_LENGTH] for start in range(len(message)))
+        searched = message + _without_escapes(message) if "\\" in message else message
+        prefixes = (searched[start : start + _MIN_MASKED_LENGTH] for start in range(len(searched)))
         candidates = (each for prefix in prefixes for each in by_prefix.get(prefix, ()))
         return _mask_all(message, sorted(candidates, key=len, reverse=True))
 
@@ -127,7 +132,15 @@ def _searched_part(line: str) -> str:
 
 def _mask_likely_secrets(line: str) -> str:
     line = _URL_PASSWORD.sub(MASK, _LABELLED_SECRET.sub(rf"\1{MASK}", line))
-    return _RANDOM.sub(MASK, _KEY_LINE.sub(MASK, line))
+    return _LONG_TOKEN.sub(
+        lambda found: MASK if _is_random(found[0]) else found[0], _KEY_LINE.sub(MASK, line)
+    )
+
+
+def _is_random(token: str) -> bool:
+    from gitmesh.credentials.words import is_made_of_words  # lazy: only a failure needs its word lists
+
+    return any(map(str.isdigit, token)) and any(map(str.isalpha, token)) and not is_made_of_words(token)
 
 
 def _as_plain_text(line: str) -> str:
@@ -152,10 +165,29 @@ def _encodings_longest_first(secrets: Iterable[Secret]) -> list[str]:
     )
 
 
-def _mask_all(text: str, known: Iterable[str]) -> str:
+def _mask_all(text: str, known: Sequence[str]) -> str:
+    """Mask the `known` texts. JSON libraries escape different characters, so decoded text is searched too."""
+    text = _replace_all(text, known)
+    decoded = _without_escapes(text)
+    if decoded != text and any(each in decoded for each in known):
+        return _replace_all(decoded, known)
+    return text
+
+
+def _replace_all(text: str, known: Iterable[str]) -> str:
     for each in known:
         text = text.replace(each, MASK)
     return text
+
+
+def _without_escapes(text: str) -> str:
+    """Decode the JSON escapes of printable characters."""
+
+    def decode(escape: re.Match[str]) -> str:
+        character: str = json.loads(f'"{escape[0]}"')
+        return character if character.isprintable() else escape[0]
+
+    return _JSON_ESCAPE.sub(decode, text)
 
 
 def _common_encodings(value: bytes) -> Iterator[str]:

@@ -51,7 +51,7 @@ _FAILED = "d9b373ed55a64feb8242e02dbe79a49c"
 RESTARTED = "5eb03494b6584870a536b337290809b3"
 _FINISHED = frozenset((_EXITED, SUCCEEDED, _FAILED))
 _NO_MEMORY = "fe6faa94e7774663a0da52717891d8ef"
-_NO_ADDRESS = re.compile(r"(\S+):\d+: bind: cannot assign requested address")
+_NO_ADDRESS = re.compile(r"(?<!\S)(\S+):\d+: bind: cannot assign requested address")
 _NO_CONTROLLER = re.compile(
     r"[/`](?:memory|cpu)\.[a-z.]+(?:` for writing)?: [Nn]o such file|controller `?(?:memory|cpu)"
 )
