@@ -67,6 +67,45 @@ def test_plain_settings_are_written(folder):
     assert len(done.module["containers"]["web"]["env"]) == 9
 
 
+@pytest.mark.parametrize(
+    ("line", "is_plain"),
+    [
+        ("TRAEFIK_ENTRYPOINT=websecure", True),
+        ("ENTRYPOINTS=web,websecure", True),
+        ("TRAEFIK_CERTRESOLVER=letsencrypt", True),
+        ("TRAEFIK_MIDDLEWARES=secure-headers@file", True),
+        ("FILESYSTEM_DISK=local_public", True),
+        ("DOOR=websecure", False),
+        ("TRAEFIK_ENTRYPOINT=GMCANARY7x", False),
+        ("PASSWORD_STORE=sesame", False),
+    ],
+)
+def test_ordinary_word_is_plain_if_its_variable_selects_something(folder, line, is_plain):
+    done = draft_compose(folder, compose_text("env_file: .env"), __env=line)
+    assert (line.partition("=")[2].encode() in format_document(done.module)) is is_plain
+    assert any(each.get("module") == "secret" for each in done.module["requires"].values()) is not is_plain
+
+
+@pytest.mark.parametrize(
+    ("volumes", "is_asked"),
+    [
+        ("'/mnt/storage/documents/app:/media'", True),
+        ("'/home/ada/paperless:/media'", True),
+        ("'/mnt/storage/documents/app:/copy:ro', '/mnt/storage/documents/app:/media'", True),
+        ("'/mnt/storage/documents/app:/media:ro'", False),
+        ("'/var/run/docker.sock:/var/run/docker.sock'", False),
+    ],
+)
+def test_writable_host_path_is_reported_as_having_no_backups(folder, volumes, is_asked):
+    done = draft_compose(folder, compose_text(f"volumes: [{volumes}]"))
+    asked = [each.about for each in done.ledger.with_outcome(Disposition.ASKS) if not each.answers]
+    assert asked.count("web.volumes") == is_asked
+    if is_asked:  # the suggested edit keeps the path
+        (name,) = done.assignment["place"]
+        done.module["requires"][name] = {"host": "directory"}
+        assert refusals_for(done, values={"web.name": "app.example.org"}) == []
+
+
 def test_laravel_options_are_settings(folder):
     done = draft_compose(
         folder, compose_text("env_file: .env"), __env="LOG_CHANNEL=daily\nQUEUE_CONNECTION=sync\n"

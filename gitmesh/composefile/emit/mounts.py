@@ -204,6 +204,13 @@ def _put_mount(builder: ModuleBuilder, service: str, mount: ServiceMount, contai
                 ledger.ask(
                     at, mount.about, f"{mount.target} is a disposable volume, so its data may be lost; {how}"
                 )
+            is_unmanaged = mount.source.kind == "access" and not mount.read_only
+            if is_unmanaged and not is_cache(*mount.target.split("/")):
+                how = (
+                    f"if it is a directory that only this application uses, change `{name}` to "
+                    "`{host: directory}`, which stays at the same path and gets backups"
+                )
+                ledger.ask(at, mount.about, f"{mount.target} becomes a host path without backups; {how}")
         case _:
             ledger.left_out(at, mount.about, f"modules do not support mounts of type {mount.source.kind}")
 

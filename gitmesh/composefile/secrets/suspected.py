@@ -22,6 +22,12 @@ _SETTING = re.compile(
     r"|-X(?:m[sxn]|ss)[0-9]+[kmgKMG]"  # Java's memory
     rf"|{KEY_FILE}"
 )
+_SELECTOR = re.compile(
+    r"(?:ENTRYPOINT|(?:CERT)?RESOLVER|MIDDLEWARE|NETWORK|PROFILE|ROLE|LABEL|FILTER)S?"
+    r"|PLATFORM|VARIANT|SKIN|STORE|STORAGE|DISK|DBHOST|DBUSER"
+)
+"""The last word of a variable that selects an option by name. Only a value of `_WORDS` is a setting."""
+_WORDS = re.compile(r"[a-z]+(?:[-_@, ]+[a-z]+)*")
 _SENDER = re.compile(r"(?:[^\W\d]|[ .'\"-])*<[\w.+-]+@[\w.-]+>")
 _BETWEEN = re.compile(r"""[\s,"'\[\]]+""")
 _PATH = re.compile(r"https?://[^/?\s]+([^\s,\"']*)")
@@ -65,6 +71,9 @@ def _has_secret_suffix(name: str, value: str) -> bool:
 def _is_setting(name: str, value: str, plain: Collection[str]) -> bool:
     """Return whether the format or the name's last word shows a non-secret. `USER_CODE` is not a user."""
     if (value.isdecimal() and words(name) & WORD_LISTS["amounts"]) or _SENDER.fullmatch(value):
+        return True
+    is_selector = _SELECTOR.fullmatch(last_word(name)) and not words(name) & WORD_LISTS["secret"]
+    if is_selector and _WORDS.fullmatch(value):
         return True
     if last_word(name) == "ROOT" and words(name) & WORD_LISTS["folders"]:
         return True
