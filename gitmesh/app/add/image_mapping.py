@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
@@ -21,6 +21,10 @@ from gitmesh.repo.load.module import read_module
 
 _EXAMPLE = "DB_HOST='${database:host}'"
 _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
+_NEXT_MAPPING = re.compile(r"[^=]*\}[,; ]+[A-Z][A-Z0-9_]*=")
+"""A variable after the first reference. Connection strings have lower-case keys, or start with a key."""
+_QUOTES = "'\"\u2018\u2019\u201a\u201c\u201d\u201e\u00ab\u00bb"
+_QUOTED = re.compile(f"[{_QUOTES}][^{_QUOTES}]*[{_QUOTES}]")
 
 
 class MappedValue(Struct, frozen=True):
@@ -61,6 +65,17 @@ def _check_text(name: str, text: str) -> None:
         )
     if has_line_break_or_control(text):
         raise UsageError(f"--map {name} has a line break or another control character")
+
+
+def slip_warnings(name: str, text: str) -> Iterator[str]:
+    """Yield a warning for each sign that a valid text is not what the operator meant."""
+    if _NEXT_MAPPING.match(text):
+        yield f"warning: --map {name} seems to contain a second variable; pass one --map for each variable"
+    if _QUOTED.fullmatch(text):
+        yield (
+            f"warning: the quotes around --map {name} become part of its value; "
+            f"in a shell, type one pair of straight quotes, as in {_EXAMPLE}"
+        )
 
 
 def written_mappings(container: Mapping[str, Json]) -> dict[str, MappedValue]:

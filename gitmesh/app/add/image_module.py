@@ -10,7 +10,7 @@ from pathlib import PurePosixPath
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.app.add.image_mapping import MappedValue, ReadableFields, written_mappings
+from gitmesh.app.add.image_mapping import MappedValue, ReadableFields, slip_warnings, written_mappings
 from gitmesh.app.add.image_request import DATABASES, NONE, BackingService
 from gitmesh.app.add.image_settings import ImageSettings
 from gitmesh.app.checks.credential_forms import find_credentials
@@ -253,6 +253,7 @@ def mapping_notes(mapped: Mapping[str, MappedValue]) -> Iterator[str]:
         read = ", ".join(map(str, references(parse(each.text))))
         how = ", as a file" if each.is_file else ", through the env-file" if each.is_in_env_file else ""
         yield f"{name} gets {read}{how}"
+        yield from slip_warnings(name, each.text)
 
 
 def hide_credentials(text: str, settings: ImageSettings) -> str:

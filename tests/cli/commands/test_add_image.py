@@ -8,6 +8,8 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from gitmesh import __version__
+from gitmesh.app.add.image_mapping import MappedValue
+from gitmesh.app.add.image_module import mapping_notes
 from gitmesh.app.add.image_request import ImageOptions, ImageRequest
 from gitmesh.app.add.run import AddRequest, add_service, select_image_node
 from gitmesh.app.edits.assign import AssignOptions, complete_assignment
@@ -165,6 +167,26 @@ def test_mapped_secret_goes_into_the_env_file_and_a_mistaken_mapping_writes_noth
     add(mesh, *words, "--map", "DB_HOST=${database:host}", "--map", "DB_PASSWORD=${database:password}")
     web = runs(mesh, "shop@athens")["web"]
     assert ({*web.env}, {*web.env_file}) == ({"PORT", "DB_HOST"}, {"DATABASE_URL", "DB_PASSWORD"})
+
+
+@pytest.mark.parametrize(
+    ("text", "is_slip"),
+    [
+        ("${database:host},DB_PORT=${database:port}", True),
+        ("${database:host} DB_PORT=${database:port}", True),
+        ("\u2018${database:host}\u2019", True),
+        ("\u201e${database:host}\u201c", True),
+        ("'${database:host}'", True),
+        ('"${database:host}"', True),
+        ("${database:host},${web:name}", False),
+        ("${database:host}:${database:port},password=${database:password},ssl=true", False),
+        ("HOST=${database:host},PORT=${database:port}", False),
+        ('"${database:host}","${web:name}"', False),
+        ('["${web:url}"]', False),
+    ],
+)
+def test_a_mapping_that_looks_like_a_typing_slip_causes_a_warning(text, is_slip):
+    assert len(list(mapping_notes({"DB_HOST": MappedValue(text)}))) == 1 + is_slip
 
 
 @pytest.mark.system
