@@ -51,6 +51,13 @@ def find_gaps(source: BuildSource) -> dict[SourceGap, list[str]]:
     return gaps
 
 
+def separately_fetched_paths(source: BuildSource) -> tuple[list[str], list[str]]:
+    """Return the submodules and the LFS files that the build may use, which a plain checkout lacks."""
+    entries = _query(source.folder, "ls-files", "-z", "--stage")
+    submodules = [each.partition("\t")[2] + "/" for each in entries if each.startswith(_SUBMODULE_MODE)]
+    return list(used_paths(source, submodules)), list(used_paths(source, _lfs_files(source.folder)))
+
+
 def _gaps_in(folder: Path) -> Iterator[tuple[str, SourceGap]]:
     for entry in _query(folder, "ls-files", "-z", "--stage", "-v"):
         details, _, path = entry.partition("\t")

@@ -16,6 +16,7 @@ from gitmesh.app.ci_files.generate import render_template
 from gitmesh.app.errors import UsageError
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.own_wheel import WHEEL
+from gitmesh.app.release.incomplete import separately_fetched_paths
 from gitmesh.app.release.request import ReleaseRequest
 from gitmesh.app.release.source import BuildSecret, BuildSource
 from gitmesh.app.release.target import build_architecture, pin_owners, released_lines, released_services
@@ -25,6 +26,7 @@ from gitmesh.app.workspace.local_git import committed_text, git_output
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.core.model.declaration import registry_of
 from gitmesh.core.model.mesh import Registry
+from gitmesh.core.model.wording import first_and_more
 
 _ARM_RUNNER = "ubuntu-24.04-arm"
 _WORKFLOW_FOLDERS = {"github": (".github/workflows",), "gitea": (".gitea/workflows", ".github/workflows")}
@@ -90,6 +92,7 @@ def write_workflow(request: ReleaseRequest, kind: str) -> WrittenWorkflow:
         f"store a token for {forge.url} as the application's secret MESH_TOKEN; it must push branches and "
         f"open pull requests ({_TOKEN_PERMISSIONS.get(forge.kind, 'the scope write:repository')})",
         _registry_step(checkout, registry_of(lines[0].repository)),
+        *_checkout_steps(request.source),
         *_build_steps(request),
         f"commit and push {file.relative_to(root)}",
     ]
@@ -128,6 +131,24 @@ def _release_arguments(request: ReleaseRequest, root: Path) -> str:
     if request.engine:  # the engines read different ignore files
         words.append(f"--engine={request.engine}")
     return script_arguments(words)
+
+
+def _checkout_steps(source: BuildSource) -> list[str]:
+    """Return the steps that complete the job's checkout. Its token may be unable to read a submodule."""
+    submodules, lfs_files = separately_fetched_paths(source)
+    fix = "replace its first step with actions/checkout, and set `fetch-depth: 100`"
+    steps = []
+    if submodules:
+        steps.append(
+            f"the workflow does not check out submodules, but the build uses {first_and_more(submodules)}: "
+            f"{fix}, `submodules: recursive` and, for a private submodule, `token`"
+        )
+    if lfs_files:
+        steps.append(
+            f"the workflow does not fetch Git LFS files, but the build uses {first_and_more(lfs_files)}: "
+            f"{fix} and `lfs: true`"
+        )
+    return steps
 
 
 def _build_steps(request: ReleaseRequest) -> list[str]:

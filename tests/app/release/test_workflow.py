@@ -48,7 +48,8 @@ def write(tmp_path):
     )
 
     def write(files, kind="gitea", folder=".", dockerfile="Dockerfile", arguments=(), engine=None, **options):
-        commit(write_mesh(code, dict.fromkeys((dockerfile, *files), "")))
+        missing = [each for each in (dockerfile, *files) if not (code / each).exists()]
+        commit(write_mesh(code, dict.fromkeys(missing, "")))
         source = replace(open_source(code / folder, code / dockerfile, None, arguments), **options)
         request = ReleaseRequest(
             service=service, source=source, engine=engine, architecture="amd64", is_confirmed=True
@@ -97,3 +98,15 @@ def test_job_takes_build_secrets_from_the_forge(write, tmp_path):
     assert step["env"]["npm_token"] == "${{ secrets.BUILD_NPM_TOKEN }}"
     assert {"--build-secret=npm-token", "--no-cache"} <= {*step["run"].split()}
     assert "BUILD_NPM_TOKEN" in " ".join(written.steps)
+
+
+@pytest.mark.parametrize(
+    ("copied", "missing"), [(".", {"lib/", "logo.png"}), ("lib", {"lib/"}), ("src", set())]
+)
+def test_steps_name_what_the_build_needs_and_the_job_does_not_check_out(write, tmp_path, copied, missing):
+    commit(library := write_mesh(tmp_path / "library", {"code": "one"}))
+    files = {"Dockerfile": f"FROM scratch\nCOPY {copied} /app\n", ".gitattributes": "*.png filter=lfs"}
+    commit(code := write_mesh(tmp_path / "code", {f"web/{name}": text for name, text in files.items()}))
+    git(code, "-c", "protocol.file.allow=always", "submodule", "add", "-q", str(library), "web/lib")
+    written = write(["web/logo.png"], "github", folder="web", dockerfile="web/Dockerfile")
+    assert {each for each in ("lib/", "logo.png") if each in " ".join(written.steps)} == missing
