@@ -103,8 +103,11 @@ def _describe_problem(module: _ModuleImages, line: ImageLine, tag: str) -> str:
     was_shipped = any(
         each.tag == tag for release in module.shipped for each in module.shipped_like(line, release)
     )
-    is_dropped = any(each.versions and each.versions.starts_after(tag) for each in newest)
-    if was_shipped or (is_dropped and not line.maintained_series(tag)):
+    ranges = [each.versions for each in newest if each.versions]
+    # A range that starts at a later patch release of a maintained series excludes flaws, and not the series.
+    if series := line.maintained_series(tag):
+        ranges = [each for each in ranges if tags.in_series(each.first, series)]
+    if was_shipped or any(each.starts_after(tag) for each in ranges):
         return "is outdated and may have known vulnerabilities"
     return ""
 

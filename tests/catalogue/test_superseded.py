@@ -7,7 +7,7 @@ from gitmesh.catalogue.bundled import files_of, module_path, readable_by, releas
 from gitmesh.catalogue.bundled_images import bundled_images
 from gitmesh.catalogue.merge import merge_definition
 from gitmesh.catalogue.superseded import ServiceImages, superseded_images
-from gitmesh.core.model.format_versions import V0_3, V0_4
+from gitmesh.core.model.format_versions import V0_3, V0_4, V0_6
 from gitmesh.repo.yaml.edit import put
 
 DIGEST = f"sha256:{'a' * 64}"
@@ -44,6 +44,26 @@ def test_note_ends_in_its_fix(name, origin, tag, running, command):
         service.id
     ]
     assert [each.rpartition(": ")[2] for each in notes] == ([command] if command else [])
+
+
+@pytest.mark.parametrize(
+    ("name", "tag"),
+    [
+        ("synapse", "v1.163.2"),
+        ("synapse", "v1.167.0"),
+        ("mediawiki", "1.43.11"),
+        ("mediawiki", "1.43.12"),
+        ("mariadb", "11.8.9"),
+    ],
+)
+def test_mesh_is_told_of_a_security_release_and_gets_it(name, tag):
+    """The tags are those that 0.6.0 shipped, and later ones that its `add` may have selected."""
+    (files, image), (fixed,) = copy_of(name, V0_6, tag), bundled_images(name)
+    files |= settings(V0_6)
+    service = ServiceImages(f"{name}@athens", name, {name: f"{image}@{DIGEST}"})
+    (note,) = superseded_images(files, [service], lambda _: [])[service.id]
+    assert note.endswith(f": gitmesh catalogue update {name}")
+    assert fixed.image.encode() in merge_definition(files, module_path(name)).changes[module_path(name)]
 
 
 def test_override_whose_update_is_not_deployed_yet_is_not_blamed():

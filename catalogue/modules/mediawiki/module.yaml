@@ -15,8 +15,8 @@ requires:
 containers:
   mediawiki:
     # 1.43 has long-term support. Single sign-on and object storage need extensions that the image does not include.
-    image: docker.io/library/mediawiki:1.43.11
-    versions: {from: '1.43', to: '1.43'}
+    image: docker.io/library/mediawiki:1.43.14
+    versions: {from: '1.43.14', to: '1.43'}
     maintained: {'1.43': '2027-12-31'}
     upgrade: {minor: confirmed}
     user: '33:33'

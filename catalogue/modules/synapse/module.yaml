@@ -24,8 +24,8 @@ requires:
   metrics:      {host: port, listens: 9000}
 containers:
   synapse:
-    image: ghcr.io/element-hq/synapse:v1.163.2
-    versions: {from: '1.163', to: '1'}
+    image: ghcr.io/element-hq/synapse:v1.167.1
+    versions: {from: '1.167.1', to: '1'}
     upgrade: {minor: automatic}
     user: '991:991'
     keep-capabilities: []

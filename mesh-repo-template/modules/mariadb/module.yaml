@@ -7,8 +7,8 @@ requires:
   sql:  {host: port, listens: 3306}
 containers:
   mariadb:
-    image: docker.io/library/mariadb:11.8.9@sha256:d36f18d65a0459510b8b0f643b226a6d299e3206486e2b64ff20754a6d291707
-    versions: {from: '11.8', to: '11.8'}
+    image: docker.io/library/mariadb:11.8.10@sha256:73c35e8483b56390cc98f8d6d9840244bd03c929aea7109490641b9389a18088
+    versions: {from: '11.8.10', to: '11.8'}
     maintained: {'11.8': '2028-06-04'}
     # `MARIADB_AUTO_UPGRADE` migrates the system tables before the server listens. Older versions cannot read them afterwards.
     upgrade: {minor: confirmed}
