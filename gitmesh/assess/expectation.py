@@ -79,7 +79,7 @@ class SiteAnswer(StrEnum):
     VERIFIED = "verified"
     """The mesh's edge answered without a server error."""
     ERROR = "error"
-    """The mesh's edge answered with a gateway error, or with an error that no health check contradicts."""
+    """The mesh's edge answered with a gateway error, or with an error from a page that has worked."""
     UNAVAILABLE = "unavailable"
     """The service itself answered with an error that may be intended, such as a maintenance page."""
     ANONYMOUS = "anonymous"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from http import HTTPStatus
 
 from msgspec import Struct, field
 
@@ -15,6 +16,7 @@ from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.declaration_outline import BackupOutline
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_6, can_read
 from gitmesh.core.model.frozen_text import split_remark
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.ids import module_of
@@ -23,7 +25,7 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.node_warning import NodeWarning
 from gitmesh.core.model.restarts import Ending, RestartTally
 from gitmesh.core.model.rotation import AWAITED_ACTIONS, Phase
-from gitmesh.core.model.service_outcomes import ConfigOutcome
+from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
 from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.core.model.wal import LogStatus
 from gitmesh.text.wording import in_utc
@@ -234,6 +236,19 @@ class MeshStatus(Struct, frozen=True):
     declared_backups: Sequence[BackupOutline] = ()
     logs: Mapping[str, LogStatus] = field(default_factory=dict)
     """The continuous backup of every database server in the mesh, even in a status of selected services."""
+    formats: str = FIRST_RELEASE
+    """The release whose formats the deployment uses."""
+
+    def has_served(self, id_: str) -> bool:
+        """Return whether a front page that its node requests worked in its last healthy configuration.
+
+        A maintenance page counts. Before format 0.6.0, nodes request no page.
+        """
+        outcomes = (each for node in self.nodes for each in node.outcomes.get(id_, ()))
+        healthy = [each for each in outcomes if each.result is ConfigResult.HEALTHY]
+        if not (healthy and can_read(self.formats, V0_6)):
+            return False
+        return healthy[-1].site_status in (None, HTTPStatus.SERVICE_UNAVAILABLE)
 
     def copies_of(self, name: str) -> tuple[str, ...]:
         """Return the copies of a lead, or else only `name`."""

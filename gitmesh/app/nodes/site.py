@@ -9,7 +9,6 @@ import subprocess
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
-from http import HTTPStatus
 from threading import Thread
 from time import monotonic
 
@@ -22,8 +21,9 @@ from gitmesh.app.nodes.proxy_setup import edge_url
 from gitmesh.app.remote.access import HERE, Route
 from gitmesh.app.remote.ssh import NO_PROMPTS, gitmesh_words, run_as_root
 from gitmesh.assess.expectation import ExpectedSite, SiteAnswer, SiteProbe
+from gitmesh.core.declare.route_spec import declared_asks
 from gitmesh.core.model.behind_proxy import EDGE_SEAT, PROBE_HEADER, PROBE_OK
-from gitmesh.core.model.health import is_site_broken
+from gitmesh.core.model.health import is_server_error, is_site_broken
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES, normalise_name
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.replicas import assignment_nodes
@@ -50,7 +50,10 @@ class Site(Struct, frozen=True):
     """The target for the operator's proxy, if the edge is behind one."""
     replicas: tuple[tuple[str, str], ...] = ()
     """The node and address of each of the edge's replicas."""
-    has_health_path: bool = False
+    defers_to_node: bool = False
+    """Whether only its node judges the service's own errors: it has a health path, or is not plain HTTP."""
+    has_served: bool = False
+    """Whether its node reports that the front page has worked."""
 
     @classmethod
     def of(cls, resolution: Resolution, id_: str) -> Site | None:
@@ -67,6 +70,8 @@ class Site(Struct, frozen=True):
         route = "web" if "web" in routes else next(iter(routes))
         nodes = [resolution.mesh.nodes[each] for each in assignment_nodes(resolution.mesh, routes[route])]
         (_, address), *replicas = ((each.name, each.public or each.address) for each in nodes)
+        has_health_path = any(http_check(each).get("path", "/") != "/" for each in containers.values())
+        scheme = declared_asks(resolution.reader, resolution.bindings[id_, route]).get("scheme", "http")
         return cls(
             str(normalise_name(values[f"{route}.name"])),
             routes[route],
@@ -74,7 +79,7 @@ class Site(Struct, frozen=True):
             str(values.get(f"{route}.path", "")),
             edge_url(resolution.mesh) if routes[route] == resolution.holders.get(EDGE_SEAT) else None,
             replicas=tuple(replicas),
-            has_health_path=any(http_check(each).get("path", "/") != "/" for each in containers.values()),
+            defers_to_node=has_health_path or scheme != "http",
         )
 
     @property
@@ -119,12 +124,12 @@ class Site(Struct, frozen=True):
 
     def _interpret(self, response: http.client.HTTPResponse) -> SiteProbe:
         code, mark = response.status, response.headers.get(PROBE_HEADER)
-        # A service without a front page may not implement the request.
-        is_error = code >= HTTPStatus.INTERNAL_SERVER_ERROR and code != HTTPStatus.NOT_IMPLEMENTED
+        is_error = is_server_error(code)
         answered = f"{self.url} responds with HTTP {code}"
         if mark == PROBE_OK:
             has_content = "Content-Type" in response.headers
-            is_broken = is_site_broken(code, has_content=has_content, has_health_path=self.has_health_path)
+            has_worked = self.has_served and not self.defers_to_node
+            is_broken = is_site_broken(code, has_content=has_content, has_worked=has_worked)
             answer = SiteAnswer.ERROR if is_broken else SiteAnswer.UNAVAILABLE
             return SiteProbe(answer, answered) if is_error else SiteProbe()
         if mark is not None:

@@ -454,7 +454,7 @@ def status_of(
     )
     status = with_declared_backups(status, declared.values())
     formats = head.deploy.formats or FIRST_RELEASE
-    status = replace(status, watcher_commands=_watcher_commands(status, mesh, formats))
+    status = replace(status, formats=formats, watcher_commands=_watcher_commands(status, mesh, formats))
     if published.record.orphans:
         from gitmesh.app.status.saved_orphans import without_saved_orphans  # lazy: rarely needed
 

@@ -99,13 +99,19 @@ class PageResponse(Struct, frozen=True):
     problem: str = ""
 
 
-def is_site_broken(status: int, *, has_content: bool, has_health_path: bool) -> bool:
-    """Return whether this response to a request for the front page proves that a site does not work."""
-    if status < 500 or status == 501:  # a service without a front page may not implement the request
-        return False
+def is_server_error(status: int) -> bool:
+    """A service without a front page may not implement the request, so 501 does not count."""
+    return status >= 500 and status != 501
+
+
+def is_site_broken(status: int, *, has_content: bool, has_worked: bool = False) -> bool:
+    """Return whether this response to a request for the front page proves that a site does not work.
+
+    Some APIs always answer 500 there, so a service's own error counts only if the page `has_worked`.
+    """
     if status == 503:  # a maintenance page has content, unlike Caddy's "no copy is up"
         return not has_content
-    return status in (502, 504) or not has_health_path
+    return status in (502, 504) or (has_worked and is_server_error(status))
 
 
 class TcpCheck(Struct, frozen=True):

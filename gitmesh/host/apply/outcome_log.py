@@ -8,7 +8,6 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Collection, Iterable, Mapping
-from http import HTTPStatus
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -18,7 +17,7 @@ from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_o
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
 from gitmesh.core.model.failed_run import FailedRun
 from gitmesh.core.model.frozen_text import SECRET_PART
-from gitmesh.core.model.health import AssignmentHealth, PageResponse
+from gitmesh.core.model.health import AssignmentHealth, PageResponse, is_server_error, is_site_broken
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.service_outcomes import (
     MAX_OUTCOMES,
@@ -143,7 +142,7 @@ def record_outcomes(
             _judge(log, histories.get(id_), reason, bundle, now, has_site=version.spec.site is not None)
             if not reason and _works(histories.get(id_), version):
                 _add_working_secrets(log, version, approval, now)
-                if limit := _site_request_limit(log[-1], now):
+                if version.spec.site and (limit := _site_request_limit(log[-1], now)):
                     limits[id_] = limit
         if log:
             after[module_of(id_)] = tuple(log[-MAX_OUTCOMES:])
@@ -175,19 +174,25 @@ def record_outcomes(
 def _with_response(
     config: _LoggedConfig, earlier: Iterable[_LoggedConfig], path: str, response: PageResponse
 ) -> _LoggedConfig:
-    """Record a response at `path`. Some APIs always answer 500 there, but not one whose page has worked."""
+    """Record a response at `path`. A problem changes nothing once the outcome is `healthy`."""
     status, problem = response.status, response.problem
-    if status == HTTPStatus.INTERNAL_SERVER_ERROR and any(each.served_path == path for each in earlier):
+    has_worked = any(each.served_path == path for each in earlier)
+    if not problem and is_site_broken(status, has_content=True, has_worked=has_worked):
         problem = f"HTTP {status} at {path}, which worked before"
-    is_error = status >= HTTPStatus.INTERNAL_SERVER_ERROR and status != HTTPStatus.NOT_IMPLEMENTED
+    if problem and not config.site_problem:
+        return config
+    is_error = is_server_error(status)
     outcome = replace(config.outcome, site_status=status if is_error and not problem else None)
     served_path = path if status and not is_error else config.served_path
     return replace(config, outcome=outcome, site_problem=problem, served_path=served_path)
 
 
 def _site_request_limit(config: _LoggedConfig, now: int) -> int:
-    """Return for how many seconds this pull waits for the front page, or 0 if it does not request it."""
-    if not config.site_problem or 0 <= now - config.site_unanswered_at < _SLOW_SITE_REST_SECONDS:
+    """Return for how many seconds this pull waits for the front page, or 0 if it does not request it.
+
+    A tolerated error does not end the requests, because the page may have failed only while it started.
+    """
+    if config.served_path or 0 <= now - config.site_unanswered_at < _SLOW_SITE_REST_SECONDS:
         return 0
     return _SLOW_SITE_SECONDS if config.site_unanswered_at else _SITE_SECONDS
 

@@ -58,7 +58,7 @@ def probe(check: HttpCheck | TcpCheck, address: str, limit: float = PROBE_TIMEOU
     return Health(HealthState.HEALTHY)
 
 
-def probe_site(page: HttpCheck, address: str, limit: float, *, has_health_path: bool) -> PageResponse | None:
+def probe_site(page: HttpCheck, address: str, limit: float) -> PageResponse | None:
     """Request a front page as the edge does. Return None if it is too slow."""
     try:
         response = _visit(page, address, page.path, limit)
@@ -68,7 +68,7 @@ def probe_site(page: HttpCheck, address: str, limit: float, *, has_health_path: 
         return PageResponse(problem=f"port {page.port}: {error.strerror}")
     except ValueError:
         return PageResponse(problem=f"port {page.port} did not return an HTTP response")
-    if is_site_broken(response.status, has_content=response.has_content, has_health_path=has_health_path):
+    if is_site_broken(response.status, has_content=response.has_content):
         return PageResponse(response.status, f"HTTP {response.status} at {page.path}")
     return PageResponse(response.status)
 

@@ -115,10 +115,7 @@ class HealthProber:
             if (instance := self._containers.find_running(filled.id, site.container)) is None:
                 return PageResponse(problem="its container is not running")
             address = self._probe_address(filled.containers[site.container].spec, site.port, instance)
-        checks = map(health_check_of, filled.spec.containers.values())
-        has_path = any(isinstance(each, HttpCheck) and each.path != "/" for each in checks)
-        page = HttpCheck(site.port, site.path, host=site.name)
-        return probe_site(page, address, limit, has_health_path=has_path)
+        return probe_site(HttpCheck(site.port, site.path, host=site.name), address, limit)
 
     def blocked_ports(self, spec: ContainerSpec, instance: PodmanContainer) -> list[Address]:
         """Probe the container's published ports, and return those whose traffic does not reach it."""

@@ -21,6 +21,7 @@ from gitmesh.assess.expectation import SiteAnswer
 from gitmesh.assets import asset
 from gitmesh.core.model.behind_proxy import PROBE_HEADER, PROBE_OK
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
+from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
 from gitmesh.images.registry import RemoteImage
 from tests.app.publish.team import Team
 from tests.app.release.scripted_engine import DIGEST, ScriptedEngine
@@ -45,6 +46,7 @@ from tests.cli.small_mesh import commit, git, write_mesh
 pytestmark = pytest.mark.integration
 
 SCHEMA = json.loads((asset("schemas") / "synced.json").read_text())
+ROUTE = "contracts/route.yaml"
 RELEASED = f"ghcr.io/example/shop:2@{DIGEST}"
 
 
@@ -183,11 +185,40 @@ def test_an_edge_that_died_since_its_report_is_asked_again(team, site, nodes):
     assert (done.exit_code, kinds(json.loads(done.stdout))) == (1, ["edge-down"])
 
 
-@pytest.mark.parametrize(("code", "exit_code"), [(403, 0), (501, 0), (500, 1), (504, 1)])
+@pytest.mark.parametrize(("code", "exit_code"), [(403, 0), (501, 0), (500, 0), (504, 1)])
 def test_a_sync_of_the_mesh_requests_every_site(team, site, nodes, code, exit_code):
     site.return_value = answer(code)
     assert gitmesh("sync", "--wait=1", f"--repo={team.mesh}").exit_code == exit_code
     assert {each.args[0] for each in site.call_args_list} == {HOST, "git.example.org"}
+
+
+@pytest.mark.parametrize(
+    ("formats", "site_statuses", "scheme", "exit_code"),
+    [
+        pytest.param("0.5.0", [None], "http", 0, id="never requested by its node"),
+        pytest.param("0.6.0", [None], "h2c", 0, id="not requestable by its node"),
+        pytest.param("0.6.0", [500, 500], "http", 0, id="has always answered 500"),
+        pytest.param("0.6.0", [500, None], "http", 1, id="has worked"),
+        pytest.param("0.6.0", [None, 503], "http", 1, id="was under maintenance"),
+    ],
+)
+def test_a_500_fails_a_sync_only_if_the_page_is_known_to_have_worked(
+    team, site, nodes, *, formats, site_statuses, scheme, exit_code
+):
+    route = f'"module": "route", "scheme": "{scheme}"'
+    contract = MESH[ROUTE].replace("asks:\n", "asks:\n  scheme: {type: string, default: http}\n")
+    write_mesh(team.mesh, {MODULE: module(OLD).replace('"module": "route"', route), ROUTE: contract})
+    commit(team.mesh)
+    git(team.mesh, "push", "-q")
+    outcomes = [ConfigOutcome(1, 1, ConfigResult.HEALTHY, 0, site_status=each) for each in site_statuses]
+    nodes.report(replace(reports(athens={"outcomes": {SHOP: outcomes}}), formats=formats))
+    site.side_effect = lambda host, *_, **__: answer(500 if host == HOST else 200)
+    done = gitmesh("sync", f"--repo={team.mesh}", "--format=json")
+    result = json.loads(done.stdout)
+    assert done.exit_code == exit_code
+    assert (kinds(result), list(result["unverified_sites"])) == (
+        (["site-error"], []) if exit_code else ([], [SHOP])
+    )
 
 
 @pytest.mark.parametrize(
@@ -205,7 +236,7 @@ def test_a_services_own_error_may_be_intended(team, site, code, has_content, has
     write_mesh(team.mesh, {MODULE: module(OLD) + health})
     site.return_value = answer(code)
     site.return_value.headers |= {"Content-Type": "text/html"} if has_content else {}
-    assert sites_of(open_mesh(team.mesh), [SHOP])[SHOP].visit().answer is expected
+    assert replace(sites_of(open_mesh(team.mesh), [SHOP])[SHOP], has_served=True).visit().answer is expected
 
 
 def test_a_request_decides_about_a_port_that_the_edge_cannot_reach(team, site, nodes):

@@ -79,6 +79,13 @@ def release(world, version, module=MODULE):
     return commit
 
 
+def pull_fully(world, seconds=60):
+    world.edit("assignments/athens/gitea.yaml", ["values", "env.A"], str(world.now))
+    world.commit_push()
+    world.deploy()
+    world.pull("athens", world.pass_time(seconds))
+
+
 def athens(world):
     return next(each for each in collect_status(world.mesh).nodes if each.node == "athens")
 
@@ -128,12 +135,10 @@ def test_a_site_fails_after_its_grace_period_and_until_its_first_success(world, 
     assert site.requests == []
 
 
-def test_a_500_beside_a_passing_health_check_fails_only_if_the_page_has_worked(world, site):
-    module = MODULE.replace("publish:", "health: {http: {port: http, path: /health}}, publish:")
-
+def test_a_500_fails_only_if_the_page_has_worked(world, site):
     def outcome_of(version, status):
         site.status = status
-        release(world, version, module)
+        release(world, version)
         if status == 500:
             world.pull("athens", world.pass_time(70))
         last = athens(world).outcomes["web@athens"][-1]
@@ -147,8 +152,20 @@ def test_a_500_beside_a_passing_health_check_fails_only_if_the_page_has_worked(w
     assert gitmesh("status", "web", "--repo", str(world.mesh)).exit_code == 1
 
     world.edit("mesh.yaml", ["gitmesh"], "0.5.0")
-    release(world, "older-format", module)
+    release(world, "older-format")
     assert {each.site_status for each in athens(world).outcomes["web@athens"]} == {None}
+
+
+def test_a_page_that_recovers_from_its_first_500_has_worked(world, site):
+    site.status = 500
+    release(world, "warming-up")
+    site.status = 200
+    pull_fully(world)
+    assert [each.site_status for each in athens(world).outcomes["web@athens"]] == [None]
+    assert collect_status(world.mesh).has_served("web@athens")
+    site.status = 500
+    release(world, "broken")
+    assert results(world) == ["healthy", "unknown"]
 
 
 def test_a_failing_site_is_quoted_without_secrets_and_without_a_report_per_request(world, site, monkeypatch):
@@ -189,11 +206,8 @@ def test_a_failing_site_is_quoted_without_secrets_and_without_a_report_per_reque
 
 def test_a_slow_site_neither_fails_nor_counts_as_served_without_an_answer(world, site, monkeypatch):
     def pull_after(seconds):
-        world.edit("assignments/athens/gitea.yaml", ["values", "env.A"], str(world.now))  # for a full pull
-        world.commit_push()
-        world.deploy()
         site.requests.clear()
-        world.pull("athens", world.pass_time(seconds))
+        pull_fully(world, seconds)
         return [each.reason for each in athens(world).conditions if each.subject == "web@athens"]
 
     site.status = 502
@@ -213,33 +227,37 @@ def test_an_upgrade_keeps_earlier_outcomes(world, site):
     release(world, "old")
     world.edit("assignments/sparta/postgres.yaml", ["values", "env.A"], "1")
     release(world, "old")
-    assert (results(world), site.requests) == (["healthy"], [])
+    assert results(world) == ["healthy"]
+    assert "site-failing" not in [each.reason for each in athens(world).conditions]
+    site.status = 500
+    pull_fully(world)
+    assert results(world) == ["healthy"] and not collect_status(world.mesh).has_served("web@athens")
+    site.status = 502
     release(world, "new")
     assert results(world) == ["healthy", "unknown"]
 
 
 @pytest.mark.parametrize(
-    ("status", "headers", "has_health_path", "serves"),
+    ("status", "headers", "serves"),
     [
-        (302, {"Location": "/login"}, False, True),
-        (404, {}, False, True),
-        (500, {}, False, False),
-        (500, {}, True, True),
-        (501, {}, False, True),
-        (502, {}, True, False),
-        (503, {}, True, False),
-        (503, {"Content-Type": "text/html"}, False, True),
-        (504, {}, True, False),
+        (302, {"Location": "/login"}, True),
+        (404, {}, True),
+        (500, {}, True),
+        (501, {}, True),
+        (502, {}, False),
+        (503, {}, False),
+        (503, {"Content-Type": "text/html"}, True),
+        (504, {}, False),
     ],
 )
-def test_which_responses_count_as_served(site, status, headers, has_health_path, serves):
+def test_which_responses_count_as_served(site, status, headers, serves):
     site.status, site.headers = status, headers
     page = HttpCheck(site.port, "/", host="web.example.org")
-    assert (probe_site(page, "127.0.0.1", 5, has_health_path=has_health_path).problem == "") is serves
+    assert (probe_site(page, "127.0.0.1", 5).problem == "") is serves
 
 
 def test_a_closed_port_has_not_served(site):
     site.server.shutdown()
     site.server.server_close()
     page = HttpCheck(site.port, "/", host="web.example.org")
-    assert probe_site(page, "127.0.0.1", 5, has_health_path=True).problem
+    assert probe_site(page, "127.0.0.1", 5).problem
