@@ -175,6 +175,7 @@ def test_statuses_follow_the_deployment(mirror: Mirror, monkeypatch: pytest.Monk
     rejected = mirror.deploy()
     assert (rejected.exit_code, "HTTP 404" in rejected.stderr) == (0, True), rejected.output
     mirror.server.api("PUT", "/repos/acme/mesh/collaborators/bot", {"permission": "write"})
+    world.pass_time(120)  # a rejected status is not repeated sooner
     mirror.deploy()
     mirror.deploy()
     assert mirror.history(commit)[2].startswith("success")
