@@ -78,7 +78,7 @@ def demo(serve: bool, keep: Path | None) -> None:
             mesh.create(first_port)
             story.deploy_guestbook()
         if serve:
-            _serve(mesh, services, nodes, listener, first_port + 999)
+            _serve(mesh, services, nodes, listener)
         story.rotate_secret()
         story.show_status()
     click.echo("\nThe demo has stopped its processes. To start them again and make your own changes, run:")
@@ -126,15 +126,14 @@ def _find_servers() -> tuple[Path | None, Path | None]:
     return Path(caddy).absolute() if caddy else None, postgres
 
 
-def _serve(
-    mesh: DemoMesh, services: DemoServices, nodes: DemoNodes, listener: socket.socket, port: int
-) -> NoReturn:
-    """Serve the overview on `port`, and keep the nodes pulling until interrupted."""
+def _serve(mesh: DemoMesh, services: DemoServices, nodes: DemoNodes, listener: socket.socket) -> NoReturn:
+    """Serve the overview, and keep the nodes pulling until interrupted."""
     from gitmesh.app.overview.collect import collect_snapshot
     from gitmesh.app.overview.serve import OverviewServer
 
     collect = partial(collect_snapshot, mesh.clone, None)
-    with OverviewServer(port, collect(), None, _OVERVIEW_REFRESH_SECONDS) as overview:
+    # The system chooses the port, because a service may get any of those that the demo has reserved.
+    with OverviewServer(0, collect(), None, _OVERVIEW_REFRESH_SECONDS) as overview:
         Thread(target=overview.serve_forever, daemon=True).start()
         try:
             _print_invitation(mesh, services, overview.url)

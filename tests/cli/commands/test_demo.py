@@ -12,7 +12,9 @@ import sys
 import time
 from contextlib import suppress
 from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
 
+import click
 import pytest
 from click.testing import CliRunner
 from pg8000.native import Connection
@@ -82,6 +84,30 @@ def test_demo_ends_healthy_with_the_installed_servers(
     for command in ("show", "restart", "exec"):
         refused = CliRunner().invoke(cli, [command, "guestbook"])
         assert (refused.exit_code, "gitmesh start" in refused.stderr) == (1, True)
+
+
+@pytest.mark.real
+def test_demo_resumes_with_a_replica_on_the_overviews_address(folder: Path, monkeypatch) -> None:
+    """A replica takes a node's last port, and delphi has the overview's address."""
+    create, serve, deadline = DemoMesh.create, DemoNodes.serve, time.monotonic() + 300
+
+    def create_with_replica(mesh: DemoMesh, first_port: int) -> None:
+        create(mesh, first_port)
+        (mesh.clone / "assignments/athens/guestbook.yaml").write_text("replicas: [delphi]\n")
+
+    def stop_once_replica_serves() -> None:
+        assert time.monotonic() < deadline
+        url = f"http://127.0.0.1:{DemoMesh(folder, None, None).read_first_port() + 999}/"
+        with suppress(OSError), build_opener(ProxyHandler({})).open(url, timeout=60) as page:
+            assert b"<h1>Guestbook</h1>" in page.read()
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(demo, "_find_servers", lambda: (None, None))
+    monkeypatch.setattr(DemoMesh, "create", create_with_replica)
+    monkeypatch.setattr(DemoNodes, "serve", lambda nodes, at, _: serve(nodes, at, stop_once_replica_serves))
+    for _ in ("new", "resumed"):
+        done = CliRunner().invoke(cli, ["demo", "--serve", "--keep", str(folder)], standalone_mode=False)
+        assert isinstance(done.exception, click.Abort), (done.output, done.exception)
 
 
 @pytest.mark.real
