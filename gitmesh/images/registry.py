@@ -31,6 +31,10 @@ _FIRST_BUILD_YEAR = 2013
 """An earlier date is the placeholder of a reproducible build."""
 _MESSAGE = re.compile(r'msg="(.*)"')
 _DENIED = re.compile(r"unauthorized|authentication required|denied|invalid username", re.IGNORECASE)
+_LOCAL_FILE = re.compile(
+    r'(?:open|stat|mkdir) /[^:]*: permission denied|reading JSON file .*?(?=\\n|"$)', re.M
+)
+"""skopeo's error about a file on its own machine, such as the one with its logins."""
 _RATE_LIMITED = re.compile(r"too ?many ?requests|StatusCode: 429", re.IGNORECASE)
 _MALFORMED = "invalid reference format"
 _DOWN = re.compile(r"dial tcp|handshake timeout|(status|code|registry):? 50[234]\b", re.IGNORECASE)
@@ -229,7 +233,8 @@ def needs_login(image: str, registries: Mapping[str, Registry]) -> bool:
     source = f"{registries.get(host, Registry()).mirror or host}/{rest}"
     with suppress(RegistryError):
         done = _run_skopeo(source, registries, ("inspect", "--raw", "--no-creds"), _TIMEOUT_SECONDS)
-        return bool(done.returncode and _DENIED.search(done.stderr.decode(errors="replace")))
+        errors = done.stderr.decode(errors="replace")
+        return bool(done.returncode and _DENIED.search(errors) and not _LOCAL_FILE.search(errors))
     return False
 
 
@@ -273,6 +278,11 @@ def _query_registry(
     errors = done.stderr.decode(errors="replace").strip()
     if _MALFORMED in errors:
         raise RegistryError(f"`{image}` is not a valid image name; use lower case, as in docker.io/a/b:1.2")
+    if local := _LOCAL_FILE.search(errors):
+        cause = local[0].replace('\\"', '"')
+        raise RegistryError(
+            f"{SKOPEO} cannot use a local file ({cause}){_origin(registries)}; repair or remove it"
+        )
     if _RATE_LIMITED.search(errors):
         raise RateLimitError(f"the rate limit of {host} is exceeded{_origin(registries)}")
     if _DENIED.search(errors):

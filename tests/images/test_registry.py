@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -68,6 +69,22 @@ def test_denied_error_names_mesh_credential(tmp_path):
         inspect("docker.io/a/b:1", {"docker.io": Registry(f"{registry.address}/hub", "hub-login")})
     assert "`hub-login`" in str(denied.value) and "gitmesh reveal mesh@NODE.hub-login" in str(denied.value)
     assert denied.value.command == f"skopeo login {registry.address}"
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(("mode", "cause"), [(0, "permission denied"), (0o600, "unexpected end of JSON")])
+def test_unreadable_login_file_is_not_blamed_on_the_registry(tmp_path, monkeypatch, mode, cause):
+    logins, program = tmp_path / "auth.json", tmp_path / "skopeo"
+    logins.write_text("{")
+    logins.chmod(mode)
+    as_user = "setpriv --bounding-set=-dac_override,-dac_read_search" if os.geteuid() == 0 else ""
+    program.write_text(f'#!/bin/sh\nREGISTRY_AUTH_FILE={logins} exec {as_user} skopeo "$@"\n')
+    program.chmod(0o755)
+    monkeypatch.setattr(queries, "SKOPEO", str(program))
+    with serving(tmp_path) as registry, pytest.raises(RegistryError) as failed:
+        inspect(f"{registry.address}/a/b:1", {})
+    assert str(logins) in str(failed.value) and cause in str(failed.value)
+    assert failed.value.command is None
 
 
 def test_suggested_credential_id_exists() -> None:
