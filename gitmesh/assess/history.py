@@ -40,6 +40,11 @@ class CommitSummary(Struct, frozen=True):
     subject: str
 
 
+def label_subject(subject: str, edit: str, deployed: str) -> str:
+    """Return the subject of the commit `edit`, for display next to the ID of the `deployed` commit."""
+    return subject if edit == deployed else f"includes {edit[:7]}: {subject}"
+
+
 class HistoryEntry(Struct, frozen=True, kw_only=True):
     """A deployment of `commit` that changed `service`, in the numbered `approval` at the Unix `time`."""
 

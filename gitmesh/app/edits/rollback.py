@@ -21,6 +21,7 @@ from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted
+from gitmesh.assess.history import label_subject
 from gitmesh.assess.outcomes import change_failure, node_running
 from gitmesh.assess.serving import Serving, serving_versions
 from gitmesh.assess.status import MeshStatus
@@ -118,7 +119,7 @@ def plan_rollback(checkout: Checkout, name: str, to: str | None, status: MeshSta
 
 
 def describe_config(checkout: Checkout, id_: str, commit: str) -> str:
-    """Return a commit's short ID, and the date and subject of the last edit of the service up to there."""
+    """Return a commit's short ID, and the service's last edit up to there, with its ID if that differs."""
     service = checkout.mesh.assignments[id_]
     source = service.source_module
     own = [
@@ -127,8 +128,11 @@ def describe_config(checkout: Checkout, id_: str, commit: str) -> str:
         f"values/{source}.yaml",
         f"*modules/{source}/*",
     ]
-    label = git_output(checkout.folder, "log", "-1", "--format=%cs, %s", commit, "--", *own)
-    return f"{commit[:7]} ({label})" if label else commit[:7]
+    found = git_output(checkout.folder, "log", "-1", "--format=%H %cs %s", commit, "--", *own)
+    if not found:
+        return commit[:7]
+    edit, day, subject = f"{found} ".split(" ", 2)
+    return f"{commit[:7]} ({day}, {label_subject(subject.strip(), edit, commit)})"
 
 
 def _serving_previous(status: MeshStatus | None) -> set[str]:

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from gitmesh.assess.history import (
     SHORT_COMMIT,
     HistoryEntry,
+    label_subject,
 )
 from gitmesh.core.model.ids import module_of
 from gitmesh.report.screen import Screen
@@ -27,7 +28,7 @@ def history_table(entries: Sequence[HistoryEntry], screen: Screen) -> Iterator[s
             each.version_label,
             f"{each.outcome} ({each.reason})" if each.reason else each.outcome,
             each.authors,
-            each.subject,
+            label_subject(each.subject, each.commits[0].id if each.commits else each.commit, each.commit),
         ]
         for each in entries
     ]

@@ -235,6 +235,20 @@ def test_authors_are_those_who_edited_the_service(world):
     assert "Grace" in text and "Ada" in text and text.replace("\n", "").isprintable()
 
 
+def test_each_subject_follows_its_own_commit(world):
+    write_version(world, 1)
+    commit_as(world, "Ada", "Add web")
+    edit = git(world.mesh, "rev-parse", "HEAD")
+    deployed = deploy(world)
+    write_version(world, 2)
+    deploy(world)
+    for command in (["history", "web"], ["rollback", "web", "--yes"]):
+        lines = gitmesh(*command, "--repo", world.mesh).stdout.splitlines()
+        (line,) = (each for each in lines if "Add web" in each)
+        commits = re.findall(r"\b([0-9a-f]{7})[0-9a-f]*\b", line.partition("Add web")[0])
+        assert commits == [deployed[:7], edit[:7]]
+
+
 def test_the_commits_of_a_release_survive_a_squash_merge(world):
     notes = ReleaseNotes(
         [ApplicationCommit("0123abcd", "Add a cart"), ApplicationCommit("4567abcd", "Old", True)], 2
