@@ -26,7 +26,7 @@ _OUTER_FRAMES = 3
 _COLOUR = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 _GROUP_MARGIN = re.compile(r"^ +[|+] ")
 """The margin of a Python exception group."""
-_BARE_LOCATION = re.compile(r"\t\S+[a-z>?]:\d+(?: (?=\S+0x\S)\S++)*+$")
+_BARE_LOCATION = re.compile(r"\t\S+[a-z>?]:\d+(?: (?=\S+0x\S)\S+)*$")
 """The second line of a frame whose first line names the function, as in Go."""
 _FRAME = re.compile(
     rf"\s+(?:at|from) \S|#\d+ \S|\s+\S.*[,n] line \d+(?:$|, in )|\S+:\d+:in (?!.*: )|{_BARE_LOCATION.pattern}"
