@@ -119,6 +119,9 @@ _MAX_ABBREVIATION = 4
 _MAX_WORD = 15
 _PASSPHRASE = re.compile(r"[0-9]?[A-Za-z]{3,}[0-9]?(?:-[0-9]?[A-Za-z]{3,}[0-9]?){2,}")
 """Password managers join random words or syllables with hyphens, and attach a digit."""
+_GENERATED = re.compile(r"[!-~]{12,128}")
+_SYMBOL = re.compile(r"[^\w./:-]")
+"""Punctuation that does not join the words of a name or path."""
 _HEX = re.compile(r"(?=[0-9-]*[a-f])[0-9a-f](?:-?[0-9a-f]){15}")
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _VALUE = re.compile(r"(?i)|true|false|yes|no|on|off|none|null|[0-9]{1,6}|/[^:]*|[0-9]+[smhd]")
@@ -141,7 +144,7 @@ def is_secret(name: str, value: str) -> bool:
         return False
     is_last = _LAST.search(name) is not None
     is_pin = is_last and "PASS" in name.upper() and value.isdecimal() and len(value) >= 4
-    if _VALUE.fullmatch(value) and not is_pin and not _is_base64_with_slash(value):
+    if _VALUE.fullmatch(value) and not is_pin and not _is_secret_with_slash(value):
         return False
     if name in ("keys_zone", "password_encryption"):  # nginx and postgresql.conf settings
         return False
@@ -156,9 +159,11 @@ def is_secret(name: str, value: str) -> bool:
     return _names_secret(terms) and (not terms & _PLAIN or bool(terms & _SURE and not terms & _ABOUT))
 
 
-def _is_base64_with_slash(value: str) -> bool:
-    """Return whether `value` is Base64 that happens to start like a path."""
-    return _BASE64_PATH.fullmatch(value) is not None and ("+" in value or "=" in value or is_scrambled(value))
+def _is_secret_with_slash(value: str) -> bool:
+    """Return whether `value` is Base64 or a generated password that happens to start like a path."""
+    if _BASE64_PATH.fullmatch(value):
+        return "+" in value or "=" in value or is_scrambled(value)
+    return not re.fullmatch(r"[\w./-]*", value) and is_random_password(value)
 
 
 @lru_cache(maxsize=4096)
@@ -240,6 +245,18 @@ def _lacks_words(text: str) -> bool:
     runs, pieces = re.findall("[A-Za-z0-9]+", text), _PIECE.findall(text)
     joints = len(pieces) - len(runs) + sum(len(re.findall(_UNPRONOUNCEABLE, each)) for each in pieces)
     return joints >= 0.3 * max(sum(map(len, runs)), 12)
+
+
+def is_random_password(value: str) -> bool:
+    """Return whether `value` looks like a password manager's mix of both cases, digits and symbols."""
+    if not _GENERATED.fullmatch(value) or value in (value.lower(), value.upper()):
+        return False
+    runs, pieces = re.findall("[A-Za-z0-9]+", value), _PIECE.findall(value)
+    in_words = sum(len(each) for each in _LETTERS.findall(value) if len(each) > 2 and _is_word(each))
+    joints, symbols = len(pieces) - len(runs), _SYMBOL.findall(value)
+    surprises = joints + len(symbols) + sum(map(_count_rare_pairs, _LETTERS.findall(value)))
+    is_mixed = joints > 1 or len(set(symbols)) > 3
+    return is_mixed and surprises >= 0.45 * len(value) and in_words <= 0.4 * len(value)
 
 
 def is_made_of_words(token: str) -> bool:

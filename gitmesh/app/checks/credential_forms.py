@@ -9,9 +9,8 @@ import re
 from collections.abc import Iterator
 from functools import lru_cache
 
-from msgspec import Struct
-
 from gitmesh.core.definition.written_values import REFERENCE
+from gitmesh.core.model.partial_struct import PartialStruct
 from gitmesh.credentials.words import (
     BASIC_LOGIN,
     KEY_FILE,
@@ -19,6 +18,7 @@ from gitmesh.credentials.words import (
     URL_CREDENTIAL,
     ends_as_secret,
     is_common_word,
+    is_random_password,
     is_scrambled,
     is_secret,
     last_word,
@@ -36,8 +36,25 @@ _HINT = re.compile(
 """Most lines have none of these, which avoids compiling the importer's patterns."""
 _EXPANSION = re.compile(r"\$\{[^{}\n]*\}|\$\([^()\n]*\)|\{\{[^{}\n]*\}\}|%\(\w+\)s")
 _REFERENCE = re.compile(r"^(?:[\\'\"]*\$|[<{`\[(]|%[s(]|@[./])|\$[{(]|^(?:(__|[%@]).+\1|[*.x_-]+)$")
-"""A value that a shell, a template or the reader replaces."""
-_SAMPLE = re.compile(r"(?i)change.?(?:me|it|this)|example|your|dummy|placeholder|replace|unused|insecure|xxx")
+"""A value that a shell, a template or the reader replaces, unless it is random."""
+_NOT_GENERATED = re.compile(
+    r"\$\{[\w.:-]+\}|^(?:\$\{.*\}|\$\(.*\)|\{\{.*\}\}|<[\w.-]+>|%\w+%)$"
+    r"|^\$+(?:[0-9][a-z]?|[a-z][a-z0-9-]*|[PHS])\$|^\{[\w-]+\}"  # a hash, such as `$2y$…` or `{SSHA}…`
+    r"|^\$(?=\w*(?i:pass|pw|secret|token|key))\w+$"
+    r"|a-z|A-Z"  # a pattern for valid passwords
+)
+"""References, hashes and patterns, which may look random."""
+_SAMPLE = re.compile(
+    r"(?i)change.?(?:me|it|this)|example|your|dummy|placeholder|replace|unused|insecure|xxx"
+    r"|^(?:redacted|hidden|masked|sample|fixme|string|value|empty|undefined|unset|not.?set)$"
+)
+_ALGORITHM_PART = re.compile(
+    r"(?i)argon2(?:id?|d)?|(?:b|s|yes|md5|sha[0-9]+)?crypt|pbkdf2|s?sha[0-9]{0,3}|md5|blake[23][bs]?|scram|hmac"
+    r"|[ehpr]s(?:256|384|512)|aes[0-9]{0,3}|gcm|cbc|ed25519|rsa|plain(?:text)?|cleartext|caching|password"
+    r"|128|256|384|512"
+)
+"""The words in the names of algorithms, such as `argon2id` and `scram-sha-256`."""
+_TIME = re.compile(r"1[0-9]{12}|20[0-9]{2}[0-9TZ:.+-]{8,30}")
 _DESCRIPTION = re.compile(r"(?i)(?=.*(?:pass|pwd|secret|token|key|test|fake|default|admin|guest))[a-z_.-]+")
 _INDIRECT = re.compile(
     rf"(?:~|\.\.?)/.*|(?:file|env|fd|vault|arn|secret):.*|(?>.*://).*|[A-Z]+(?:_[A-Z]+)+|{KEY_FILE}"
@@ -76,11 +93,14 @@ _URL_LOGIN = re.compile(rf"""://(?P<user>[^:/@\s"']*):(?P<value>{URL_CREDENTIAL}
 _OPTION = re.compile(r"""(?<![\w-])--(?P<name>[A-Za-z][\w.-]*+) +(?P<value>[^\s"'<>|&;-][^\s"';]*)""")
 
 
-class CredentialMatch(Struct, frozen=True):
-    """A value that may be a credential. Never display it."""
+class CredentialMatch(PartialStruct, frozen=True):
+    """A value that may be a credential, and its `line` in the searched text. Never display the value."""
+
+    NOT_COMPARED = ("line",)
 
     value: str
     is_clear: bool
+    line: int = 1
 
 
 def is_public_key(text: str) -> bool:
@@ -94,23 +114,29 @@ def find_credentials(name: str, text: str, *, is_file: bool = False) -> tuple[Cr
 
     In a file, a word without digits usually names a choice or a program's variable, and causes no doubt.
     """
-    found = [CredentialMatch(each["value"], is_clear=True) for each in _PRIVATE_KEY.finditer(text)]
+    found = [
+        CredentialMatch(each["value"], is_clear=True, line=text.count("\n", 0, each.start()) + 1)
+        for each in _PRIVATE_KEY.finditer(text)
+    ]
     named = _named_credentials(name, text.strip())
     found += (each for each in named if each.is_clear or not (is_file and _is_name(each.value)))
-    for line in _hinted_lines(text):
+    for number, line in _hinted_lines(text):
         literal = _EXPANSION.sub(REFERENCE, line)
-        found += (
+        in_line = [
             each for each in _logins(literal) if each.is_clear or not (is_file and _is_code(each.value))
-        )
-        found += (each for each in _embedded_credentials(literal) if not (is_file and _is_code(each.value)))
+        ]
+        in_line += (each for each in _embedded_credentials(literal) if not (is_file and _is_code(each.value)))
+        found += (CredentialMatch(each.value, each.is_clear, number) for each in in_line)
     return tuple(dict.fromkeys(found))
 
 
-def _hinted_lines(text: str) -> Iterator[str]:
+def _hinted_lines(text: str) -> Iterator[tuple[int, str]]:
+    """Yield (line number, text) for what may have a credential. Editors count only line feeds."""
     step = _WINDOW // 2
-    for line in text.splitlines():
-        parts = (line[start : start + _WINDOW] for start in range(0, max(len(line) - step, 1), step))
-        yield from (each for each in parts if _HINT.search(each.lower()))
+    for number, whole in enumerate(text.split("\n"), 1):
+        for line in whole.splitlines():
+            parts = (line[start : start + _WINDOW] for start in range(0, max(len(line) - step, 1), step))
+            yield from ((number, each) for each in parts if _HINT.search(each.lower()))
 
 
 def _logins(line: str) -> Iterator[CredentialMatch]:
@@ -140,8 +166,10 @@ def _embedded_credentials(line: str) -> Iterator[CredentialMatch]:
         for found in pattern.finditer(line):
             # A hash, a monitor's URL and the key in a Sentry DSN give no access by themselves.
             is_weak = kind == "password-hash" or found[0].startswith(("hc-ping", "http"))
-            if not _REFERENCE.search(found["value"]):
-                yield CredentialMatch(found["value"], not is_weak and _is_key(found["value"]))
+            # A manual writes words in the fields of a URL, as in `discord://token@channel`.
+            has_key = any(map(_is_key, re.split(r"[@?&#\[\]]", found["value"])))
+            if not _is_reference(found["value"]):
+                yield CredentialMatch(found["value"], not is_weak and has_key and _is_key(found["value"]))
 
 
 def _named_credentials(name: str, value: str) -> Iterator[CredentialMatch]:
@@ -150,7 +178,7 @@ def _named_credentials(name: str, value: str) -> Iterator[CredentialMatch]:
     name = re.sub(r"(?i)(?<=secret_key)_base$", "", name)  # Rails and Phoenix
     if not (ends_as_secret(name) and is_secret(name, value)) or name.lower() in ("key", "keys"):
         return
-    if _REFERENCE.search(value) or _INDIRECT.fullmatch(value) or is_public_key(value):
+    if _is_reference(value) or _INDIRECT.fullmatch(value) or is_public_key(value):
         return
     terms, last = words(name), last_word(name)
     if terms & _NOT_SECRET or _PUBLISHED_KEY.match(value) or (terms & _SWITCHES and _is_code(value)):
@@ -171,19 +199,35 @@ def _named_credentials(name: str, value: str) -> Iterator[CredentialMatch]:
 
 def _passwords(value: str) -> Iterator[CredentialMatch]:
     """Yield a value in the position of a password, unless something replaces it."""
-    if not _REFERENCE.search(value):
+    if not _is_reference(value):
         yield CredentialMatch(value, _is_password(value))
+
+
+def _is_reference(value: str) -> bool:
+    return _REFERENCE.search(value) is not None and not _is_generated(value)
+
+
+def _is_generated(value: str) -> bool:
+    """Return whether the value is random, so that any resemblance to a reference, code or name is chance."""
+    return is_random_password(value) and not _NOT_GENERATED.search(value)
 
 
 def _is_password(value: str) -> bool:
     is_sample = _SAMPLE.search(value) or _DESCRIPTION.fullmatch(value) or is_common_word(value)
     is_expression = _CODE.fullmatch(value) and not re.search("[0-9]", value)
     may_expand = re.search(r"\$[A-Z_]{2,}\b", value)
-    return len(value) >= _MIN_PASSWORD and not (is_sample or is_expression or may_expand)
+    is_algorithm = all(map(_ALGORITHM_PART.fullmatch, re.split("[_-]", value)))
+    if len(value) < _MIN_PASSWORD or is_sample or is_algorithm:
+        return False
+    return not (is_expression or may_expand) or _is_generated(value)
 
 
 def _is_key(value: str) -> bool:
-    return len(value) >= _MIN_KEY and _is_password(value) and not _is_identifier(value)
+    return (
+        len(value) >= _MIN_KEY
+        and _is_password(value)
+        and not (_is_identifier(value) or _TIME.fullmatch(value))
+    )
 
 
 def _is_identifier(value: str) -> bool:
@@ -194,7 +238,7 @@ def _is_identifier(value: str) -> bool:
 
 def _is_name(value: str) -> bool:
     """Return whether the value consists of words, as the name of a host or of a stored secret does."""
-    return _WORDS.fullmatch(value) is not None and not is_scrambled(value)
+    return _WORDS.fullmatch(value) is not None and not (is_scrambled(value) or _is_generated(value))
 
 
 def _is_code(value: str) -> bool:

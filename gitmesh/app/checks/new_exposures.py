@@ -41,7 +41,7 @@ def _was_committed(folder: Path, exposure: ExposedValue, parents: Sequence[str])
     file = exposure.file
     pattern = f"assignments/*/{file.rpartition('/')[2]}" if file.startswith("assignments/") else file
     pieces = [piece for each in exposure.credentials for piece in _SPELLING.split(each.value) if piece]
-    if file == exposure.warning.at.file:
+    if exposure.warning.at.keys:  # a copied file has no key for its text
         pieces.append(str(exposure.warning.at.keys[-1]))
     wanted = [re.compile(rf"(?<![^\W_]){re.escape(each)}(?![^\W_])|-\w{re.escape(each)}") for each in pieces]
     listing = ("log", "--format=", "--raw", "--no-abbrev", "--no-renames", "--diff-filter=AM")

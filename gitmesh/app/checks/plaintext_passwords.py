@@ -14,7 +14,16 @@ from gitmesh.core.definition.checker import module_refusal
 from gitmesh.core.definition.written_values import WrittenValue, declared_name, named_scalars, written_values
 from gitmesh.core.model.container_settings import setting_key
 from gitmesh.core.model.mesh import Json, Mesh, Module, TextPosition
-from gitmesh.core.model.refusal import At, Code, Fix, Refusal, relocate_refusal, sort_refusals
+from gitmesh.core.model.refusal import (
+    At,
+    Code,
+    Fix,
+    Refusal,
+    RelatedPlace,
+    Span,
+    relocate_refusal,
+    sort_refusals,
+)
 from gitmesh.core.resolve.assignment_schema import is_handed, is_secret_parameter
 from gitmesh.credentials.words import is_secret
 
@@ -25,6 +34,7 @@ _DECLARATION = re.compile(
     r"(?:env\.)?[A-Z][A-Z0-9_]+|(?:containers|jobs)\.[\w-]+\.(?:command|entrypoint|files|health)(?:\..+)?"
 )
 """A key under `exceptions` that is neither a domain, a path nor an image."""
+_MAX_LINES = 8
 _AS_VARIABLE = (
     "if it is a password, let the command read it from a variable, and supply that with "
     "`gitmesh set NAME env.KEY --secret`; `add` and `release` take --secret env.KEY=FILE"
@@ -52,7 +62,8 @@ def warning_line(warning: Refusal) -> str:
     """Return the warning in one line, with its fixes for a secret and for a public value."""
     fixes = dict.fromkeys((warning.answers[0], warning.answers[-1]))
     texts = (": ".join(filter(None, (each.text, each.command))) for each in fixes)
-    return f"warning: {warning.message}; {'; '.join(texts)}"
+    line = f":{warning.at.span.line}" if warning.at.span else ""  # the message ends with the file
+    return f"warning: {warning.message}{line}; {'; '.join(texts)}"
 
 
 def find_exposures(mesh: Mesh) -> list[ExposedValue]:
@@ -153,8 +164,20 @@ def _module_exposure(
         file = posixpath.join(posixpath.dirname(module.at.file), value.source)
     else:
         file = warning.at.file
-    message, at = _describe(value.name, file, found), replace(warning.at, shown=False)
-    return ExposedValue(replace(warning, message=message, at=at), file, found)
+    at = replace(At(file) if value.source else warning.at, shown=False)
+    first, *others = _places_in_file(at, found) if value.place is TextPosition.FILE else [at]
+    related = tuple(RelatedPlace(each, "also here") for each in others)
+    warning = replace(warning, message=_describe(value.name, file, found), at=first, related=related)
+    return ExposedValue(warning, file, found)
+
+
+def _places_in_file(at: At, found: Sequence[CredentialMatch]) -> list[At]:
+    """Return the lines of the clear credentials, or else of the doubtful ones, in the text or file `at`."""
+    telling = [each for each in found if each.is_clear] or found
+    lines = sorted({each.line for each in telling})[:_MAX_LINES]
+    if at.keys:
+        return [replace(at, text_line=line) for line in lines]
+    return [replace(at, span=Span(line, 1, line, 1)) for line in lines]
 
 
 def _own_modules(mesh: Mesh) -> Iterator[Module]:

@@ -147,7 +147,7 @@ class At(Struct, frozen=True):
     The fast parser keeps no positions, so `repo.yaml.document.locate` resolves `keys` only when a refusal is
     shown. A missing key is shown at its parent map. `value` selects the value instead of the key. `span` is
     set if the document cannot be parsed. `shown` is False if the line may contain a secret and must not be
-    quoted (C10).
+    quoted (C10). `text_line` selects a line of the literal block that is the value, or is directly in it.
     """
 
     file: str
@@ -155,6 +155,7 @@ class At(Struct, frozen=True):
     value: bool = False
     span: Span | None = None
     shown: bool = True
+    text_line: int = 0
 
     def child(self, *keys: str | int) -> At:
         """Return the location of `keys` below this location."""

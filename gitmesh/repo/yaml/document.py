@@ -378,6 +378,9 @@ def locate(blob: bytes, at: At) -> Span:
         key_node, node = found
     if key_node is None and not at.keys:
         return nodes.span(text, node.start, min(node.start + 1, node.end))
+    if at.text_line and (blocks := [each for each in (node, *node.children()) if each.style == "|"]):
+        line = nodes.line_and_column(text, blocks[0].start)[0] + at.text_line
+        return Span(line, 1, line, 1)
     chosen = node if key_node is None or (at.value and not node.empty) else key_node
     return nodes.span(text, chosen.start, chosen.end)
 

@@ -9,6 +9,7 @@ from gitmesh.app.checks.plaintext_passwords import find_exposures
 from gitmesh.catalogue.bundled import release_files
 from gitmesh.credentials.masking import looks_secret, mask_credentials
 from gitmesh.repo.load.commit import load
+from tests.random_secrets import ALPHANUMERIC, WITH_PUNCTUATION, WITH_SYMBOLS, random_secrets
 
 RANDOM = "q7Zx2Lw9Vb4Nk8Rt3Hy6Jm1P"
 HEX = "9f86d081884c7d659a2feaa0c55ad015"
@@ -17,6 +18,14 @@ CLEAR = [
     ("DB_PASSWORD", "Tulip7$Unflower24!"),
     ("DB_PASSWORD", "!Tulip77"),
     ("DB_PASSWORD", f"/{RANDOM}"),
+    ("DB_PASSWORD", "$GDlR5N8yGb2UBKM%BkV"),
+    ("DB_PASSWORD", "[xF1*cH0o&#@E4Xq7v"),
+    ("DB_PASSWORD", "/xF1*cH0o&#@E4Xq7v"),
+    ("DB_PASSWORD", "xF1*cH0o$EK&4Xq7v"),
+    ("API_TOKEN", "qZxLwVbNkRtHyJmP"),
+    ("HASH_PASSWORD", "Tulip7x"),
+    ("", f"migrate --password ${RANDOM}"),
+    ("", f"notify discord://{RANDOM}@123456789012345678"),
     ("SMTP_PASS", "hunter2"),
     ("JWT_SECRET", RANDOM),
     ("SECRET_KEY_BASE", HEX * 4),
@@ -70,6 +79,18 @@ DOUBTFUL = [
     ("", "podman build --secret id=npmrc,src=.npmrc ."),
     ("", "mariadb-dump --skip-password shop1"),
     ("DB_PASSWORD", "changeme"),
+    ("DB_PASSWORD", "REDACTED"),
+    ("HASH_PASSWORD", "argon2id"),
+    ("AUTH_PASSWORD", "scram-sha-256"),
+    ("AUTH_PASSWORD", "caching_sha2_password"),
+    ("JWT_SECRET", "HS256"),
+    ("RESTART_TOKEN", "1799075946123"),
+    ("RESTART_TOKEN", "2027-01-04T15:19:06Z"),
+    ("", "manage rehash --hash-password=argon2id"),
+    ("", "manage rehash --hash-password pbkdf2_sha256"),
+    ("", "notify discord://token@channel"),
+    ("", "notify telegram://token@telegram?channels=channel-1[,channel-2,...]"),
+    ("", "notify pushbullet://api-token[/device/#channel/email]"),
     ("", "celery -b amqp://guest:guest@broker"),
     ("", "migrate --password=PASSWORD"),
     ("", "sh -c SECRET_KEY=dummy ./manage.py migrate"),
@@ -107,6 +128,31 @@ def test_doubtful_value_is_not_clear(name, text):
 @pytest.mark.parametrize(("name", "text"), HARMLESS)
 def test_harmless_value_is_not_reported(name, text):
     assert not find_credentials(name, text)
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        *("$NAME", "$S3_DB_PW_V2_2024", "$myDbPasswordV2", "$env:PgPwdV2_Prod", "${DB_PW:-$PgPw2}"),
+        *("{{ x }}", "{{.Env.DbPwV2x}}", "<password>", "<MyS3KeyV2IdX>", "[YourPassword2]", "%DbPwV2PrdX1%"),
+        *("$pgDbPwV2xPrd", "[A-Za-z0-9!@#$%^&*]{8,64}"),
+        *("$(cat /run/pw)", "$__file{/run/secrets/dbPwV2}", f"${{REFERENCE}}{RANDOM}", f"/tmp/tmp.{RANDOM}"),
+        *(f"$argon2id$v=19$m=65536,t=3,p=4${RANDOM}${RANDOM}", f"$$2y$$10$${RANDOM}", f"{{SSHA}}{RANDOM}"),
+    ],
+)
+def test_reference_hash_or_pattern_is_not_refused(value):
+    found = (*find_credentials("DB_PASSWORD", value), *find_credentials("", f"run --password={value}"))
+    assert not any(each.is_clear for each in found)
+
+
+@pytest.mark.parametrize("name", ["DB_PASSWORD", "API_TOKEN"])
+@pytest.mark.parametrize(
+    "alphabet", [ALPHANUMERIC, WITH_SYMBOLS, WITH_PUNCTUATION], ids=["plain", "symbols", "punctuation"]
+)
+def test_generated_passwords_are_clear(alphabet, name):
+    passwords = random_secrets(alphabet, 20, 1000)
+    missed = [each for each in passwords if not any(one.is_clear for one in find_credentials(name, each))]
+    assert len(missed) <= len(passwords) / 100
 
 
 def test_password_of_letters_is_clear_in_a_files_url():

@@ -1,6 +1,7 @@
 """Every command warns about a plaintext password in an operator value."""
 
 import json
+from textwrap import indent
 
 import pytest
 
@@ -168,6 +169,42 @@ def test_hook_refuses_a_password_in_a_module_until_it_is_declared_public(tmp_pat
     assert (
         f"declared public: {name}" in gitmesh("plan", "--base=HEAD", "--verbose", "--repo", tmp_path).output
     )
+
+
+CONFIGURATION = [
+    "# the sunshine service\f",
+    '#    - "discord://token@channel"',
+    "broker: amqp://app:sunshine@host",
+    "",
+    "password: Tulip7",
+]
+
+
+@pytest.mark.parametrize(
+    ("content", "file", "lines_before"),
+    [("{from: c.conf}", "modules/tool/c.conf", 0), ("|", TOOL, 6), ("\n        text: |-", TOOL, 7)],
+    ids=["copied", "inline", "text"],
+)
+def test_a_finding_in_a_file_names_its_line(tmp_path, content, file, lines_before):
+    commit(write_mesh_with_value(tmp_path))
+    image = f"registry.example.org/tool:1@sha256:{'1' * 64}"
+    module = f"module: tool\ncontainers:\n  tool:\n    image: {image}\n    files:\n      /etc/c: {content}\n"
+
+    def check(lines):
+        text = "".join(f"{each}\n" for each in lines)
+        inline = {TOOL: module + indent(text.replace("\f", ""), " " * 10)}
+        write_mesh(tmp_path, {TOOL: module, **(inline if file == TOOL else {file: text})})
+        git(tmp_path, "add", "-A")
+        return gitmesh(*HOOK, tmp_path)
+
+    assert check(CONFIGURATION[:2]).exit_code == 0
+    done = check(CONFIGURATION)
+    assert done.exit_code == 3 and hides_passwords(done.output) and "sunshine" not in done.output
+    (refusal,) = json.loads(done.stdout)["refusals"]
+    places = [(each["at"]["file"], each["at"]["line"]) for each in (refusal, *refusal["related"])]
+    assert places == [(file, lines_before + number) for number in (3, 5)]
+    commit(tmp_path)
+    assert check(["", *CONFIGURATION]).exit_code == 0
 
 
 def test_hook_accepts_committed_passwords_and_plain_check_accepts_new_ones(tmp_path):
