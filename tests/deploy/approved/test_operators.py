@@ -89,6 +89,16 @@ def test_renewal_changes_only_the_deploy_document(world: World) -> None:
     assert world.pull("athens").seq == 3
 
 
+def test_main_that_cannot_be_composed_is_not_signed(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    push_web_name(world)
+    monkeypatch.setattr("gitmesh.deploy.slices.build_slices", lambda *_: 1 / 0)
+    with pytest.raises(UnresolvedMainError) as refused:
+        approve(world, ADA)
+    result = world.deploy(world.pass_time(DAY))
+    assert [each.code for each in (*refused.value.refusals, *result.refusals)] == [Code.INTERNAL_ERROR] * 2
+    assert result.seq == 3
+
+
 @pytest.mark.rule("G5")
 def test_invalid_main_is_not_signed_but_the_deploy_is_renewed(world: World) -> None:
     world.write("assignments/athens/gitea.yaml", "values: {}\n")
