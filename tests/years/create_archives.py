@@ -5,6 +5,7 @@ Run `python -m tests.years.create_archives REVISION` as root. The address 127.0.
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -16,21 +17,30 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from gitmesh.app.demo.postgres import PostgresServer, find_postgres
+from gitmesh.app.demo.postgres import find_postgres
+from gitmesh.core.model.ids import module_of
+from gitmesh.host.adapters.postgres_session import PostgresSession
+from gitmesh.trust.secret import Secret
+from tests.host.backup.logged_server import next_second
 from tests.host.backup.storage_servers import PASSWORD, USER, rest_storage
+from tests.host.servers import CopiedPostgres
 from tests.real import PROJECT
 from tests.world import NODES, World, git
 from tests.years import released_alerts
 from tests.years.released import (
     BACKUPS,
+    CLUSTER,
     CONFIG,
+    CONTINUOUS,
     DUMP,
     HERE,
     KEPT,
     LEAD,
+    LOGGED_ITEMS,
     POSTGRES_ADDRESS,
     PREVIEW,
     REPLICA,
+    SECONDS,
     STAGING,
     STOPPED,
     STORAGE,
@@ -89,6 +99,7 @@ _PLACEHOLDER_FILES = tuple(
     f"{node}/var/lib/mesh/postgres/data/pgdata/PG_VERSION" for node in ("sparta", "delphi")
 )
 """Stand-ins for cluster data, because the real server stores its files elsewhere."""
+_SEGMENTS_PER_BATCH = 16
 
 
 @dataclass(frozen=True)
@@ -136,14 +147,19 @@ def create_archives(revision: str) -> Iterator[Path]:
         _create_mesh(release)
         binaries, password = find_postgres(), hellas / "nodes/sparta" / SUPERUSER
         assert binaries is not None, "no PostgreSQL is installed here (Debian: postgresql)"
-        with PostgresServer(binaries, hellas / "postgres", password, *POSTGRES_ADDRESS, log=folder / "log"):
+        arguments = (binaries, hellas / CLUSTER, password, *POSTGRES_ADDRESS)
+        with CopiedPostgres(folder / "model", *arguments, log=folder / "log"):  # its segments have only 1 MiB
             _add_shop(release)
             _add_feed_and_alerts(release)
             _populate(release)
             release.run_python(released_alerts.__file__, hellas)
+            _dump(hellas)
             yield _pack(hellas, HERE / f"{version}.tar.xz")
             _back_up(release)
+            _dump(hellas)
             yield _pack(hellas, BACKUPS / f"{version}.tar.xz")
+            _back_up_continuously(release)
+        yield _pack(hellas, CONTINUOUS / f"{version}.tar.xz", without=DUMP)
 
 
 def _create_mesh(release: Release) -> None:
@@ -220,13 +236,58 @@ def _back_up(release: Release) -> None:
         shutil.rmtree(world.root(node) / "var/cache/gitmesh")
 
 
-def _pack(hellas: Path, archive: Path) -> Path:
-    """Archive the mesh with packed git repositories, and with a dump instead of the server's files."""
+def _back_up_continuously(release: Release) -> None:
+    """Let the release save a base, and a log whose last snapshot also refers to an earlier batch."""
+    world, seconds = release.world, {}
+    password = Secret((world.root("sparta") / SUPERUSER).read_bytes())
+    with (
+        rest_storage(world.folder / STORAGE, port=STORAGE_PORT),
+        PostgresSession(*POSTGRES_ADDRESS, "postgres", password, "postgres") as session,
+    ):
+        _keep_only_the_feed(release)
+        assert len(session.run("SELECT datname FROM pg_database WHERE datname LIKE '%athens'")) == 1
+        with (world.folder / CLUSTER / "pg_hba.conf").open("a") as rules:
+            rules.write("host replication all all scram-sha-256\n")
+        session.run("SELECT pg_reload_conf()")
+        release.run("backup", "enable", "--continuous=7d", "--yes", "--wait=0")
+        release.deploy()
+        for item in LOGGED_ITEMS:
+            next_second()
+            shop(world, LEAD).keep(item)
+            seconds[item] = next_second()
+            if item == LOGGED_ITEMS[0]:
+                for _ in range(_SEGMENTS_PER_BATCH + 1):  # a switch needs a record since the last one
+                    session.run("SELECT pg_create_restore_point('filler'), pg_switch_wal()")
+                release.run("pull", "--retry", "--root", world.root("sparta"))
+        release.run("pull", "--retry", "--root", world.root("sparta"))
+    (world.folder / SECONDS).write_text(json.dumps(seconds))
+    for cache in world.folder.glob("nodes/*/var/cache/gitmesh/*"):
+        if cache.name != "log":  # the uploader's progress names snapshots too
+            shutil.rmtree(cache)
+
+
+def _keep_only_the_feed(release: Release) -> None:
+    """Purge the other applications, because even an empty database adds a megabyte to an encrypted base."""
+    world = release.world
+    for id_ in ("gitea@athens", STOPPED, STAGING, PREVIEW):
+        (world.mesh / f"assignments/athens/{module_of(id_)}.yaml").unlink()
+    release.commit("Remove gitea and the shop")
+    release.deploy(rounds=2)
+    release.run("purge", *json.loads(world.deployed()["record.json"])["orphans"], "--yes")
+    release.commit("Purge their data")
+    release.deploy(rounds=2)
+
+
+def _dump(hellas: Path) -> None:
     address, port = POSTGRES_ADDRESS
     command = ["pg_dumpall", "--inserts", "-h", address, "-p", str(port), "-U", "postgres"]
     environment = {**os.environ, "PGPASSWORD": (hellas / "nodes/sparta" / SUPERUSER).read_text()}
     dumped = subprocess.run(command, env=environment, check=True, capture_output=True, text=True).stdout
     (hellas / DUMP).write_text(_NON_SQL_LINES.sub("", dumped))
+
+
+def _pack(hellas: Path, archive: Path, without: str = CLUSTER) -> Path:
+    """Archive the mesh with packed git repositories, and with either the server's files or its dump."""
     for objects in sorted(hellas.rglob("objects")):
         git(objects.parent, "repack", "-adq")
         git(objects.parent, "prune-packed", "-q")
@@ -235,7 +296,7 @@ def _pack(hellas: Path, archive: Path) -> Path:
     archive.parent.mkdir(exist_ok=True)
     with tarfile.open(archive, "w:xz", preset=9) as packed:
         for each in sorted(hellas.iterdir()):
-            if each.name != "postgres" and each.suffix != ".log":
+            if each.name != without and each.suffix != ".log":
                 packed.add(each, each.name)
     return archive
 

@@ -6,11 +6,17 @@ reported the loss of sparta. `create_archives.py` adds a release.
 
 From 0.3.0, a second archive in `backups/` has the same mesh after its first backup, with the storage. It is
 separate so that other tests need no storage server.
+
+From 0.6.0, a third archive in `continuous/` has that mesh with continuous backups, and with the feed as its
+only database. It has the server's own files, which only the same major version of PostgreSQL can read.
 """
 
 from __future__ import annotations
 
+import os
 import re
+import shutil
+import subprocess
 import tarfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -22,6 +28,7 @@ from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.node.installation import read_installation
 from gitmesh.trust.secret import Secret
 from tests.images.local_registry import confine_skopeo, serving
+from tests.real import require
 from tests.world import World
 from tests.years.simulated_containers import Application
 
@@ -35,6 +42,13 @@ STAGING, PREVIEW, STOPPED = "shop-staging@athens", "shop-staging-pr-7@athens", "
 REPLICA_RELEASES = [each for each in RELEASES if can_read(each, V0_5)]
 LEAD, REPLICA = "feed@athens", "feed@sparta"
 """The copies of the module `feed`. Each stored its own ID in their database."""
+CONTINUOUS = HERE / "continuous"
+CONTINUOUS_RELEASES = [each for each in RELEASES if (CONTINUOUS / f"{each}.tar.xz").exists()]
+LOGGED_ITEMS = ("in an earlier batch", "in the last batch", "one second later")
+"""The items that the feed stored after the base, in this order. Only the log has them."""
+SECONDS = "seconds.json"
+"""The file with the second at whose end each of `LOGGED_ITEMS` was the newest item."""
+CLUSTER = "postgres"
 STORAGE, STORAGE_PORT = "storage", 31900
 DUMP = "postgres.sql"
 KEPT = "since the first release"
@@ -73,6 +87,16 @@ def shop_registry(folder: Path) -> Iterator[None]:
         mirror = f'prefix = "registry.example.org"\nlocation = "{registry.address}"\ninsecure = true\n'
         confine_skopeo(folder, f"[[registry]]\n{mirror}")
         yield
+
+
+def move_cluster(archived: Path, data: Path, binaries: Path) -> None:
+    """Make the archived files the data directory of a server that runs `binaries`."""
+    major = (archived / "PG_VERSION").read_text().strip()
+    installed = subprocess.run([binaries / "postgres", "--version"], capture_output=True, text=True).stdout
+    require(f") {major}." in installed, f"this archive needs PostgreSQL {major}, but here is {installed}")
+    shutil.move(archived, data)
+    if os.geteuid() == 0:  # the user's number differs between machines
+        subprocess.run(["chown", "-R", "postgres:", data], check=True)
 
 
 def load_dump(dump: str, password: Secret) -> None:

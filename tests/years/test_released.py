@@ -6,6 +6,7 @@ import json
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -23,9 +24,14 @@ from gitmesh.assess.verdict import Outcome
 from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES, formats_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import EMPTY
+from gitmesh.core.model.wal import LogSnapshot
 from gitmesh.deploy.audit import audit
 from gitmesh.deploy.remote_state import Origin
+from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import RejectedError
+from gitmesh.host.backup.wal_state import load_target
+from gitmesh.host.backup.wal_store import list_logs
+from gitmesh.host.pull.transfers import drivers
 from gitmesh.repo.git.objects import read_files
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.document_bytes import read_slice
@@ -34,6 +40,7 @@ from gitmesh.trust.secret import Secret
 from gitmesh.vault.mailbox import BACKUP
 from gitmesh.vault.mesh_archive import BUNDLE
 from tests.host.backup.cheap_keys import cheapen_existing_keys
+from tests.host.backup.replay_containers import replay_containers
 from tests.host.backup.storage_servers import rest_storage
 from tests.host.servers import ADDRESS, free_port, temporary_server
 from tests.host.settled_mesh import origin_offline, reboot
@@ -43,15 +50,20 @@ from tests.years.operated_mesh import OperatedMesh, States
 from tests.years.released import (
     BACKUP_RELEASES,
     BACKUPS,
+    CLUSTER,
     CONFIG,
+    CONTINUOUS,
+    CONTINUOUS_RELEASES,
     DUMP,
     KEPT,
     LEAD,
+    LOGGED_ITEMS,
     POSTGRES_ADDRESS,
     PREVIEW,
     RELEASES,
     REPLICA,
     REPLICA_RELEASES,
+    SECONDS,
     STAGING,
     STAGING_RELEASES,
     STOPPED,
@@ -59,13 +71,14 @@ from tests.years.released import (
     STORAGE_PORT,
     SUPERUSER,
     load_dump,
+    move_cluster,
     shop,
     shop_registry,
     unpack,
 )
 from tests.years.released_alerts import MINUTES_AHEAD, SPARTA, SPARTA_DOWN, alerts_job
 from tests.years.replica_operations import MAX_DEPLOYS
-from tests.years.simulated_containers import QUICK, Addresses, Application
+from tests.years.simulated_containers import NODE_PROGRAMS, QUICK, Addresses, Application
 
 pytestmark = pytest.mark.integration
 
@@ -140,19 +153,22 @@ def house(release: str, tmp_path: Path) -> Iterator[ReleasedMesh]:
 
 @contextmanager
 def running(world: World) -> Iterator[ReleasedMesh]:
-    """Run the database of an archived mesh."""
+    """Run the database of an archived mesh, from its dump or else from its own files."""
     binaries = find_postgres()
     require(binaries, "no PostgreSQL server is installed here (Debian: postgresql)")
-    password = world.root("sparta") / SUPERUSER
+    password, has_dump = world.root("sparta") / SUPERUSER, (world.folder / DUMP).exists()
 
     def server(folder: Path) -> PostgresServer:
         assert binaries is not None
+        if not has_dump:
+            move_cluster(world.folder / CLUSTER, folder / "data", binaries)
         where, log = (ADDRESS, free_port()), folder / "log"
         return PostgresServer(binaries, folder / "data", password, *where, log=log, settings=QUICK)
 
     with temporary_server(server) as sparta, Addresses({POSTGRES_ADDRESS: sparta}).played() as addresses:
-        load_dump((world.folder / DUMP).read_text(), Secret(password.read_bytes()))
-        (world.folder / CONFIG).touch()  # the archive of 0.1.0 lacks it
+        if has_dump:
+            load_dump((world.folder / DUMP).read_text(), Secret(password.read_bytes()))
+            (world.folder / CONFIG).touch()  # the archive of 0.1.0 lacks it
         house = ReleasedMesh(world, addresses, world.folder)
         house.expose_to_podman("sparta", sparta, password)
         house.fetch()
@@ -373,6 +389,50 @@ def test_restore_point_of_a_release_is_restored(release: str, tmp_path: Path, mo
             assert shop(world, each).kept() == {each}
         for each in (LEAD, REPLICA) if feeds else ():
             assert shop(world, each).kept() == {LEAD, REPLICA}
+
+
+@pytest.mark.real
+@pytest.mark.in_process_git
+@pytest.mark.parametrize("release", CONTINUOUS_RELEASES)
+def test_continuous_backup_of_a_release_is_continued_and_restored_to_a_second(
+    release: str, tmp_path: Path, monkeypatch
+) -> None:
+    """The log of 0.6.0 names its base, its earlier batch and its newest snapshot by their short IDs."""
+    world = unpack(release, tmp_path, CONTINUOUS)
+    seconds = json.loads((tmp_path / SECONDS).read_text())
+    cheapen_existing_keys(monkeypatch, tmp_path / STORAGE)
+    monkeypatch.setenv("PATH", str(NODE_PROGRAMS), prepend=":")
+    monkeypatch.setattr(drivers, "await_image", lambda *_: None)
+    with (
+        running(world) as house,
+        rest_storage(tmp_path / STORAGE, port=STORAGE_PORT),
+        replay_containers(monkeypatch, find_postgres()) as replays,
+    ):
+        # This podman runs the replay, and passes the live server's commands on to the usual one.
+        monkeypatch.setattr("tests.years.operated_mesh.NODE_PROGRAMS", replays.parent)
+        before = saved_histories(world)
+        house.settle()
+        after = saved_histories(world)
+        assert len(after) > len(before) and len({(each.base.start, each.base.time) for each in after}) == 1
+
+        *wanted, _ = LOGGED_ITEMS
+        house.run(
+            "restore",
+            LEAD,
+            f"--at={datetime.fromtimestamp(seconds[wanted[-1]], UTC):%FT%TZ}",
+            "--yes",
+            "--wait=0",
+        )
+        for _ in range(MAX_DEPLOYS):  # a replica follows its lead in a later deployment
+            house.settle()
+        house.see_through()
+        for each in (LEAD, REPLICA):
+            assert shop(world, each).kept() == {LEAD, REPLICA, *wanted}
+
+
+def saved_histories(world: World) -> list[LogSnapshot]:
+    with RootDir(world.root("sparta")) as root:
+        return list_logs(load_target(root, "postgres_sparta").repository(root))
 
 
 @pytest.mark.real

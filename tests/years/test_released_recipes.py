@@ -1,59 +1,67 @@
-"""Scripts written from the previous release's manual keep their exit codes and JSON keys."""
+"""Scripts written from an earlier release's manual keep their exit codes and JSON keys."""
 
 from __future__ import annotations
+
+from contextlib import ExitStack
+from functools import cache
 
 import click
 import pytest
 
+from gitmesh.core.model.format_versions import V0_5, can_read
 from tests.cli.context import context_of
 from tests.real import PROJECT
 from tests.years.record_recipes import find_breaks, needing_servers, read_recording, recipes_of
-from tests.years.released_programs import PREVIOUS
+from tests.years.released_programs import PREVIOUS, REVISIONS
 from tests.years.replay import replaying
 from tests.years.replay_server import find_command
 
 pytestmark = [pytest.mark.integration, pytest.mark.real]
 
-RECORDING = read_recording(PREVIOUS)
+RECORDINGS = {each: read_recording(each) for each in REVISIONS if can_read(each, V0_5)}
+REPLAYED = [
+    (release, recipe)
+    for release, recording in RECORDINGS.items()
+    for recipe, results in recording.items()
+    if results != needing_servers(results)
+]
+IN_CI = (
+    "*: Add an application",
+    "*: Change a setting",
+    "how-to/deploy-change.md*",
+    "how-to/rollback.md*",
+    "how-to/secrets.md*",
+    "*: Restore a service",
+    "*: Remove a lost node",
+)
+scripts_of = cache(recipes_of)
 
 
 @pytest.fixture(scope="module")
-def replay(tmp_path_factory):
-    with replaying(PREVIOUS, PROJECT, tmp_path_factory.mktemp("replay")) as made:
-        yield made
+def replay_of(tmp_path_factory):
+    with ExitStack() as stack:
+        yield cache(
+            lambda each: stack.enter_context(replaying(each, PROJECT, tmp_path_factory.mktemp("replay")))
+        )
 
 
-@pytest.fixture(scope="module")
-def scripts():
-    return recipes_of(PREVIOUS)
+@pytest.mark.parametrize("release", RECORDINGS)
+def test_recording_is_of_the_documented_recipes(release):
+    assert RECORDINGS[release].keys() <= scripts_of(release).keys()
+    assert len(RECORDINGS[release]) > 0.9 * len(scripts_of(release))
 
 
-def test_recording_is_of_the_documented_recipes(scripts):
-    assert RECORDING.keys() <= scripts.keys()
-    assert len(RECORDING) > 0.9 * len(scripts)
+@pytest.mark.parametrize(("release", "recipe"), REPLAYED)
+@pytest.mark.system(except_for=[f"{PREVIOUS}-{each}" for each in IN_CI])
+def test_recipe_keeps_its_exit_codes_and_keys(replay_of, release, recipe):
+    replay, recorded = replay_of(release), RECORDINGS[release][recipe]
+    replayed = replay.run(scripts_of(release)[recipe], needing_servers(recorded))
+    assert find_breaks(recorded, replayed) == [], replay.transcript()
 
 
-@pytest.mark.parametrize(
-    "recipe", [name for name, each in RECORDING.items() if each != needing_servers(each)]
-)
-@pytest.mark.system(
-    except_for=[
-        "*: Add an application",
-        "*: Change a setting",
-        "how-to/deploy-change.md*",
-        "how-to/rollback.md*",
-        "how-to/secrets.md*",
-        "*: Restore a service",
-        "*: Remove a lost node",
-    ]
-)
-def test_recipe_keeps_its_exit_codes_and_keys(replay, scripts, recipe):
-    replayed = replay.run(scripts[recipe], needing_servers(RECORDING[recipe]))
-    assert find_breaks(RECORDING[recipe], replayed) == [], replay.transcript()
-
-
-def test_commands_that_need_a_server_keep_their_options():
-    skipped = [each for results in RECORDING.values() for each in needing_servers(results)]
+@pytest.mark.parametrize("release", RECORDINGS)
+def test_commands_that_need_a_server_keep_their_options(release):
+    skipped = [each for results in RECORDINGS[release].values() for each in needing_servers(results)]
     assert skipped
     for each in skipped:
         command, arguments = find_command(each["arguments"])
