@@ -29,7 +29,8 @@ from gitmesh.app.errors import CommandError, DeclinedError, RefusedError
 from gitmesh.app.log import warn
 from gitmesh.app.publish.last_edit import LastEdit, is_last_edit, redoing, remember_edit, uncommitted_edit
 from gitmesh.app.publish.titles import describe_files
-from gitmesh.app.workspace.checkout import open_mesh, open_settings
+from gitmesh.app.workspace.checkout import find_enclosing_mesh, open_mesh, open_settings
+from gitmesh.app.workspace.clone_layout import warn_about_layout
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli.options import Command
@@ -71,6 +72,9 @@ class EditCommand(Struct, frozen=True):
     def start(self) -> None:
         options = self.options
         enable_review(self.arguments["repo"])
+        folder = self.arguments["repo"] or find_enclosing_mesh()
+        if folder and not options.is_pushing:  # the publisher refuses such a layout instead
+            warn_about_layout(folder)
         if options.dry_run:
             # A command that takes `dry_run` has more to show than the plan.
             with nullcontext() if "dry_run" in self.arguments else dry_run(self._pending_paths()):

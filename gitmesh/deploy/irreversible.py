@@ -6,6 +6,7 @@ deploy, because it only gives early warning of changes that a deploy would rejec
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from fnmatch import fnmatchcase
@@ -16,7 +17,7 @@ from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal
 from gitmesh.repo.git.history import files_at, removed_files
-from gitmesh.repo.git.run import query_git
+from gitmesh.repo.git.origin_branches import includes
 from gitmesh.repo.git.transport import DamagedRepoError
 from gitmesh.trust.anchor import root_chain
 from gitmesh.trust.document_bytes import read_slice_index
@@ -37,7 +38,7 @@ def find_reversals(
     """
     from gitmesh.deploy.commit_refusals import hidden_revocations, unsigned_role_moves  # unused by status
 
-    if not _descends(clone, tip or deployed, deployed):
+    if not includes(clone, tip or deployed, deployed):
         return ()
     try:
         refusals = [
@@ -52,25 +53,18 @@ def find_reversals(
     return tuple(refusals)
 
 
-def _descends(clone: Path, tip: str, commit: str) -> bool:
-    """Return whether `tip` descends from `commit`. Unlike `is_ancestor`, this works in a push quarantine."""
-    return query_git(clone, "merge-base", "--is-ancestor", commit, tip).returncode == 0
-
-
 def _reversal_refusals(
     clone: Path, deployed: str, tip: str, mesh: Mesh, files: Mapping[str, bytes]
 ) -> tuple[Refusal, ...]:
     """Return refusals for removed trust roots and readmitted node keys."""
     branch, main = _origin_refs(clone, (mesh.branch, "approval.json"), ("main", "mesh.yaml"))
-    refs = [branch, main] if _descends(clone, tip, main) else [branch]
+    refs = [branch, main] if includes(clone, tip, main) else [branch]
     paths = [f"nodes/{name}/slice.json" for name in mesh.nodes]
     blobs = files_at(clone, [f"{branch}:{path}" for path in paths])
     slices = {path: blob for path, blob in zip(paths, blobs, strict=True) if blob is not None}
     keys = (_readmission_refusal(mesh, *each) for each in readmitted_nodes(mesh, slices, clone, branch))
-    return (
-        *_removed_root_refusals(clone, refs, [f"{deployed}..{each}" for each in (*refs[1:], tip)], files),
-        *keys,
-    )
+    spans = [f"{deployed}..{each}" for each in (*refs[1:], tip)]
+    return (*_removed_root_refusals(clone, refs, spans, files, mesh.branch), *keys)
 
 
 def _origin_refs(clone: Path, *wanted: tuple[str, str]) -> Iterator[str]:
@@ -91,9 +85,19 @@ def first_missing_root(files: Mapping[str, bytes]) -> tuple[int, str]:
     return next((each, path) for each in count(1) if (path := f"trust/{each}.root.json") not in files)
 
 
-def missing_root_refusal(message: str, path: str) -> Refusal:
+def restore_root_command(path: str, deployed_on: str | None) -> str:
+    """Return the command that restores a trust root, from the deploy branch `deployed_on` if that has it.
+
+    The history of a shallow or rewritten main may lack the file.
+    """
+    if deployed_on:
+        return f"git fetch origin {shlex.quote(deployed_on)} && git checkout FETCH_HEAD -- {path}"
+    return f"git checkout $(git rev-list -1 HEAD -- {path})^ -- {path}"
+
+
+def missing_root_refusal(message: str, path: str, deployed_on: str | None = None) -> Refusal:
     """Return the refusal for a trust root that was removed from main."""
-    answer = Fix(f"restore the file: git checkout $(git rev-list -1 HEAD -- {path})^ -- {path}")
+    answer = Fix(f"restore the file: {restore_root_command(path, deployed_on)}")
     return Refusal(Code.ROOT_BAD, path, message, At(path), answers=(answer,))
 
 
@@ -110,9 +114,12 @@ def has_next_root(files: Mapping[str, bytes], blobs: Iterable[bytes | None]) -> 
 
 
 def _removed_root_refusals(
-    clone: Path, refs: list[str], spans: list[str], files: Mapping[str, bytes]
+    clone: Path, refs: list[str], spans: list[str], files: Mapping[str, bytes], branch: str
 ) -> Iterator[Refusal]:
-    """Yield a refusal if the first root missing from `files` is in `refs` or was removed in `spans`."""
+    """Yield a refusal if the first root missing from `files` is in `refs` or was removed in `spans`.
+
+    The first of `refs` is the deploy `branch`.
+    """
     version, path = first_missing_root(files)
     blobs = list(files_at(clone, [f"{each}:{path}" for each in refs]))
     for span in spans:
@@ -124,6 +131,7 @@ def _removed_root_refusals(
         yield missing_root_refusal(
             f"trust root {version} was removed, but a trust root can only be undone by adding the next one",
             path,
+            branch if blobs[0] else None,
         )
 
 

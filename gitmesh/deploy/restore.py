@@ -56,7 +56,8 @@ def restore_deploy(origin: Origin, remote_state: RemoteState) -> tuple[str, ...]
         cache, url = shlex.quote(str(origin.cache)), shlex.quote(without_credentials(origin.url))
         raise RepoError(
             f"main is missing commit {commit[:12]}, the source of deploy {seq}\n"
-            "Push main from a clone that has the commit, or push this machine's cached copy of main",
+            "Unless main was rewritten on purpose, push it from a clone that has the commit, or push this "
+            "machine's cached copy of main",
             f"git --git-dir={cache} push {url} {LAST_MAIN}:refs/heads/main",
         )
     # Build on the cached commit, so that every deploy since the backup remains auditable.

@@ -156,4 +156,4 @@ def test_plan_warns_if_it_would_undo_commits_that_only_the_base_has(world):
     assert not gitmesh("plan", "--repo", world.mesh, "HEAD^", "HEAD").stderr
     git(world.mesh, "checkout", "--quiet", "-b", "behind", "HEAD^")
     git(world.mesh, "commit", "--quiet", "--allow-empty", "-m", "Ours")
-    assert "git rebase" in gitmesh("plan", "--repo", world.mesh, "origin/main", "HEAD").stderr
+    assert "shows them as undone" in gitmesh("plan", "--repo", world.mesh, "origin/main", "HEAD").stderr

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import Protocol
@@ -44,6 +44,7 @@ from gitmesh.app.waiting.after_push import preparing_git_host
 from gitmesh.app.waiting.await_service import await_service
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.git_advice import require_current_history, switch_to_main_command
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.expectation import SiteAnswer, SiteProbe
 from gitmesh.core.model.ids import assignment_path, node_of
@@ -256,6 +257,10 @@ def _unshown_password_marker(request: AddRequest, node: str) -> Path:
 def _update_clone(request: AddRequest, listener: AddListener) -> Base:
     clone = OperatorClone(request.folder)
     if clone.branch() != "main" and not request.pull_request:
+        with suppress(CommandError):  # a commit on a branch needs no network
+            clone.fetch()
+        clone.require_supported_layout()
+        require_current_history(clone.folder)  # the result suggests pushing this branch
         return Base.at_head(clone)
     previous = clone.head()
     base = prepare_clone(
@@ -356,13 +361,14 @@ def _publish(
     if base.branch != "main" and not (request.pull_request and is_new):
         if change.files:
             commit_without_push(base, change)
+        switch = switch_to_main_command(request.folder)
         return AddResult(
             result="awaits-merge",
             assignment=id_,
             notes=[f"{id_} is committed on the branch {base.branch}, and only main is deployed"],
             next=[
-                f"git push -u origin {base.branch}",
-                f"git switch main && gitmesh add {request.name} --node {node}  # once merged",
+                f"git push -u origin {shlex.quote(base.branch)}",
+                f"{switch} && gitmesh add {request.name} --node {node}  # once merged",
             ],
         )
     with nullcontext() if request.pull_request else preparing_git_host(request.folder):
@@ -375,7 +381,7 @@ def _publish(
 
 
 def _pull_request_result(base: Base, name: str, node: str, proposal: PushedBranch) -> AddResult:
-    switch = "" if base.branch == "main" else "git switch main && "
+    switch = "" if base.branch == "main" else f"{switch_to_main_command(base.clone.folder)} && "
     return AddResult(
         result="awaits-merge",
         assignment=f"{name}@{node}",

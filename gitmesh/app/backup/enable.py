@@ -22,6 +22,7 @@ from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.waiting.await_deployment import await_deployment, describe_wait
 from gitmesh.app.waiting.sync_rounds import Polling
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.git_advice import switch_to_main_command
 from gitmesh.app.workspace.local_git import has_uncommitted
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.expectation import Expectation
@@ -68,7 +69,7 @@ def commit_settings(request: EnableRequest, ask: AskSecret | None) -> list[str]:
     if (proposal := publish(base, MeshChange(title, _changed_files(checkout, request, ask)))) is None:
         return []
     warn(proposal.describe())
-    return ["git switch main  # once the pull request is merged"]
+    return [f"{switch_to_main_command(request.folder)}  # once the pull request is merged"]
 
 
 def _configures_backups(request: EnableRequest, change: CommittedChange) -> bool:

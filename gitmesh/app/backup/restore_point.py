@@ -31,7 +31,7 @@ from gitmesh.app.edits.restore_request import (
     saved_data,
 )
 from gitmesh.app.edits.save_edits import Changes
-from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.errors import RefusedError, UsageError
 from gitmesh.app.keys.forced_rotations import manual_steps, request_rotations
 from gitmesh.app.names import matching_ids
 from gitmesh.app.publish.base import prepare_clone
@@ -41,6 +41,7 @@ from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.waiting.await_restore import await_points, is_running, restore_phase
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.git_advice import not_on_main_error
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.status import MeshStatus
 from gitmesh.core.data.former_copies import possible_copies
@@ -137,7 +138,7 @@ def request_restore(
     """
     clone = OperatorClone(folder)
     if clone.branch() != "main":
-        raise CommandError("a restore must start from main", "git switch main")
+        raise not_on_main_error(folder, "a restore must start from main")
     status = collect_status(folder, credentials)
     base = prepare_clone(clone, lambda change: _requests_restore(change, name))
     main = open_mesh(folder, base.commit)

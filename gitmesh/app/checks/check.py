@@ -14,6 +14,7 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.workspace.behind_main import merge_with_deployed
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.clone_layout import warn_about_layout
 from gitmesh.core.model.refusal import Refusal, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.size_estimate import may_be_oversized
@@ -59,10 +60,11 @@ def open_to_check(repo: Path | None, revision: str | None, *, staged: bool) -> C
     If that merge conflicts, a branch that resolves is returned unmerged, so that it can still take commits.
     """
     checkout = open_mesh(repo, revision, staged=staged, quiet=True)
+    if revision is None and not staged and not checkout.refused:
+        checkout = checkout.fetched("; origin could not be fetched")
+    warn_about_layout(checkout.folder)
     if revision is not None:
         return checkout
-    if not staged and not checkout.refused:
-        checkout = checkout.fetched("; origin could not be fetched")
     try:
         return merge_with_deployed(checkout)
     except CommandError as conflict:

@@ -20,6 +20,7 @@ from gitmesh.core.model.refusal import At, Code, Cost, Drop, Fix, Put, Refusal, 
 from gitmesh.core.resolve.public_names import default_names
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.git.log import untracked_paths
+from gitmesh.repo.git.origin_branches import includes
 from gitmesh.repo.git.path_grammar import PathMeaning, Shape, classify_path
 from gitmesh.repo.git.run import RepoError
 from gitmesh.repo.git.tree import Tree, ignored_files, open_tree, unadded_files
@@ -107,10 +108,10 @@ def _earlier_trees(checkout: Checkout) -> list[Tree]:
     """Return the previous and the deployed tree, if they exist and differ from the checkout."""
     last = checkout.commit or "HEAD"
     trees = []
-    for choices in (
-        (last, f"{last}^"),
-        (checkout.deployed_commit() or "origin/main",),
-    ):
+    deployed = checkout.deployed_commit() or "origin/main"
+    # A fix must not restore files from a history that was rewritten to remove them.
+    is_kept = any(includes(checkout.folder, tip, deployed) for tip in (last, "origin/main"))
+    for choices in ((last, f"{last}^"), (deployed,) if is_kept else ()):
         with suppress(RepoError):
             other = (
                 tree for each in choices if (tree := open_tree(checkout.folder, each)).files != checkout.files

@@ -19,6 +19,7 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.workspace.behind_main import merge_with_deployed
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.git_advice import fetch_command
 from gitmesh.core.model.refusal import CANNOT_RUN, Refusal, sort_refusals
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
 from gitmesh.core.plan.stages import may_have_rollouts
@@ -54,9 +55,11 @@ class PlannedChange(Struct, frozen=True):
         """Raise CommandError if the plan may lack risks, because the last deployment is unknown."""
         branch = self.head.mesh.branch
         if self.head.fetch_failed or self.head.may_lack_record:
+            only_record = shlex.join(("git", "fetch", "origin", f"{branch}:refs/remotes/origin/{branch}"))
             raise CommandError(
                 f"the risks cannot be judged, because origin's branch `{branch}` was not fetched",
-                shlex.join(("git", "fetch", "origin", f"{branch}:refs/remotes/origin/{branch}")),
+                # gitmesh's own fetch keeps failing until git has fetched a rewritten main.
+                fetch_command(self.head.folder) if self.head.fetch_failed else only_record,
             )
 
 
@@ -83,7 +86,7 @@ def plan_revisions(
     change = plan_checkout(new, base, on_progress).with_all_files()
     if base and _have_diverged(change.base, change.head):
         undone = f"`{base}` has commits that this branch lacks, so the plan shows them as undone"
-        warn(safe(f"warning: {undone}; omit both commits, or run: git rebase {base}"))
+        warn(safe(f"warning: {undone}; omit both commits to compare as if merged"))
     return change
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gitmesh.app.errors import CommandError
+from gitmesh.app.workspace.git_advice import pull_command
 from gitmesh.app.workspace.local_git import committed_text, git_output, state_folder
 from gitmesh.trust.errors import VerificationError
 
@@ -68,16 +69,17 @@ def check_root_is_newest(checkout: Checkout, version: int) -> None:
     No node would accept a second root with the same number.
     """
     from gitmesh.app.checks.git_hints import irreversible_refusals
+    from gitmesh.deploy.irreversible import restore_root_command
 
     path = f"trust/{version + 1}.root.json"
     reverted = any(each.subject == path for each in irreversible_refusals(checkout, merged=False))
     if reverted or _origin_had_root(checkout, version + 1):
+        deployed_on = checkout.mesh.branch if _is_root_deployed(checkout, version + 1) else None
         raise CommandError(
             f"this clone is missing {path}, which was already pushed to origin\n"
             "a trust change cannot be reverted; undo it with another `gitmesh trust` command\n"
-            f"if a commit removed the file, restore it: git checkout $(git rev-list -1 HEAD -- {path})^ -- "
-            f"{path}",
-            "git pull",
+            f"if a commit removed the file, restore it: {restore_root_command(path, deployed_on)}",
+            pull_command(checkout.folder),
         )
 
 
@@ -89,7 +91,7 @@ def root_warnings(checkout: Checkout, version: int) -> list[str]:
     ):
         return [
             f"this clone is missing trust root {version + 1}; if it was deployed, nodes keep using it even "
-            "after a revert: git pull && gitmesh status"
+            f"after a revert: {pull_command(checkout.folder)} && gitmesh status"
         ]
     if _is_root_deployed(checkout, 1) and not _is_root_deployed(checkout, version):
         return [

@@ -23,6 +23,8 @@ from gitmesh.app.log import announce_lock_wait
 from gitmesh.app.signals import handling_signals
 from gitmesh.app.workspace.behind_main import changes_on_branch
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.clone_layout import layout_problem
+from gitmesh.app.workspace.git_advice import fetch_command
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.core.model.condition import MAIN
@@ -129,7 +131,8 @@ def save_edit(edit: MeshEdit) -> SavedEdit:
         else set()
     )
     if any(each.message not in without_record for each in remaining):
-        notes = [*notes, f"the refusals depend on the record ({after.where}); to update it: git fetch"]
+        fetch = fetch_command(checkout.folder)
+        notes = [*notes, f"the refusals depend on the record ({after.where}); to update it: {fetch}"]
     return SavedEdit(
         after=after,
         written=bool(effective),
@@ -178,6 +181,8 @@ def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
     start = f"next: cd {shlex.quote(str(folder))} && " if is_elsewhere else "next: "
     if after.resolve()[1]:
         return f"{EDIT_REFUSED}\n{safe(start)}gitmesh check"
+    if layout_problem(folder):
+        return safe(f"{start}gitmesh check")
     if can_publish(after):
         note = "  # opens a pull request if main is protected" if reviewed_forge(folder) else ""
         return safe(f"{start}{COMMIT_AND_SYNC}{note}")

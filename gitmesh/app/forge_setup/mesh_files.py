@@ -56,7 +56,8 @@ def sets_up_forge(change: CommittedChange, ci: CiFiles) -> bool:
 def cancel_hint(clone: OperatorClone) -> str:
     """Return how to undo the setup commit, which is enough until the old repository is frozen."""
     commit = clone.git("log", "-1", "--format=%h", "-G^origin:", "--", "mesh.yaml")
-    undo = f"git revert --no-edit {commit} && git push origin main"
+    # Reverting a shallow clone's oldest commit would delete every file. As a range, it fails instead.
+    undo = f"git revert --no-edit {commit}~..{commit} && git push origin main"
     return f"the old repository still deploys; to cancel the move: {undo}"
 
 

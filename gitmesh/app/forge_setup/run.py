@@ -39,6 +39,8 @@ from gitmesh.app.publish.publisher import MeshChange, commit_without_push, publi
 from gitmesh.app.roles.history import History
 from gitmesh.app.status.mesh_status import status_reader
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.clone_layout import layout_problem
+from gitmesh.app.workspace.git_advice import not_on_main_error
 from gitmesh.app.workspace.local_git import clone_origin_url, git_output, has_uncommitted
 from gitmesh.app.workspace.mesh_forge import reviewed_forge, self_hosting_warning
 from gitmesh.app.workspace.operator_clone import OperatorClone
@@ -83,6 +85,8 @@ def set_up_forge(
 ) -> SetupResult:
     """Put the mesh on the forge at `options.url`. Raises `CommandError` and `RepoError`."""
     checkout = open_mesh(repo).require_settings()
+    if problem := layout_problem(checkout.folder):
+        raise CommandError(problem)
     url = _choose_url(checkout.folder, options)
     known = checkout.mesh.forge if checkout.mesh.forge and checkout.mesh.forge.url == url else None
     kind = options.kind or (known.kind if known else detect_kind(url))
@@ -211,7 +215,7 @@ class _Setup(Struct):
             commit = "git init --object-format=sha1 -b main && git add -A && git commit -m 'Create the mesh'"
             raise CommandError("the mesh is not committed yet", commit)
         if git_output(folder, "branch", "--show-current") != "main":
-            raise CommandError("this clone is not on main", "git switch main")
+            raise not_on_main_error(folder)
         if has_uncommitted(folder, "trust", "nodes"):
             raise CommandError("trust/ or nodes/ has uncommitted changes\ncommit or stash them", "git status")
         return update_main(self.clone, partial(sets_up_forge, ci=ci)) if source else Base.at_head(self.clone)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 
@@ -43,13 +44,18 @@ def review_text(proposal: Proposal) -> str:
         lines.append(
             f"no plan is available: the deployed commit {proposal.base.commit[:12]} is no longer on main"
         )
-    last = f"full diff: git fetch && git diff {_diff_revisions(proposal)}\n"
+    last = f"full diff: git --git-dir={_cache_of(proposal)} diff {_diff_revisions(proposal)}\n"
     return "\n".join(lines) + "\n" + (planned or "") + last
 
 
 def included_commits(proposal: Proposal) -> tuple[Commit, ...]:
     """Return the commits that the proposal approves, newest first."""
     return commits(proposal.state.cache, proposal.base.commit, proposal.approval.source.commit)
+
+
+def _cache_of(proposal: Proposal) -> str:
+    """Return the quoted repository that has both commits. A shallow or newer clone may lack the older one."""
+    return shlex.quote(str(proposal.state.cache))
 
 
 def _diff_revisions(proposal: Proposal) -> str:
@@ -69,7 +75,7 @@ def _commit_lines(proposal: Proposal) -> Iterator[str]:
     if len(found) > _MAX_LISTED_COMMITS:
         yield (
             f"  and {len(found) - _MAX_LISTED_COMMITS} more: "
-            f"git log {_diff_revisions(proposal).replace(' ', '..')}"
+            f"git --git-dir={_cache_of(proposal)} log {_diff_revisions(proposal).replace(' ', '..')}"
         )
 
 

@@ -58,8 +58,8 @@ def load_controller(
             raise CommandError(
                 "`deploy` runs on the controller, or with its --origin and --key\n"
                 "to build a Dockerfile and deploy its image: gitmesh release NAME DIRECTORY\n"
-                "to deploy from this clone, push your commits (or merge their pull request) and wait:",
-                "git push && gitmesh sync",
+                "to deploy from this clone, push your commits (or merge their pull request), then wait:",
+                "gitmesh sync",
             ) from None
         raise CommandError(
             f"no --origin was given, and {error}", "gitmesh deploy --origin URL --key FILE"

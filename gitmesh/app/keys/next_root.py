@@ -14,6 +14,7 @@ from gitmesh.app.edits.save_edits import Changes, write_changes
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.keys.exposure_warnings import key_removal_warnings
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.git_advice import pull_command
 from gitmesh.app.workspace.local_git import stage_with_rotations
 from gitmesh.app.workspace.origin import fetch_origin_state
 from gitmesh.core.model.refusal import Code
@@ -162,7 +163,8 @@ def sign_pending_root(checkout: Checkout, signing: RootSigning) -> RootUpdate:
     """Add signatures to the pending trust root. Raise CommandError if there is none."""
     chain = load_root_chain(checkout)
     if chain.pending is None:
-        raise CommandError("this clone has no pending trust root to sign", "git pull && gitmesh trust show")
+        update = f"{pull_command(checkout.folder)} && gitmesh trust show"
+        raise CommandError("this clone has no pending trust root to sign", update)
     return _sign_and_write(checkout, chain, chain.pending, signing, files={}, next_steps=())
 
 

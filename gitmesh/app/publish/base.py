@@ -11,8 +11,14 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.publish.committed_change import CommittedChange, Recogniser
 from gitmesh.app.publish.scratch import CompetingEditError, Scratch, temporary_worktree
-from gitmesh.app.workspace.behind_main import REBASE, merge_with
+from gitmesh.app.workspace.behind_main import merge_with
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.git_advice import (
+    REBASE,
+    local_rewrite_error,
+    not_on_main_error,
+    require_current_history,
+)
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
 from gitmesh.app.workspace.operator_clone import FETCHED_MOVED_REF, OperatorClone
@@ -70,6 +76,7 @@ def prepare_clone(
     _fetch_with_advice(clone)
     if marker := git_output(clone.folder, "rev-parse", "--verify", "--quiet", FETCHED_MOVED_REF):
         raise moved_origin_error(clone.folder, marker)
+    require_current_history(clone.folder)
     if is_dry_run():
         return (
             _simulate_update(clone, is_own) if branch == "main" and not with_commits else Base.at_head(clone)
@@ -81,10 +88,10 @@ def prepare_clone(
         with suppress(CommandError):  # the publisher merges edits of files that origin has changed too
             clone.fast_forward("origin/main")
     elif _is_squashed(clone):
-        raise CommandError(f"the branch {branch} is already merged; nothing was written", "git switch main")
+        raise not_on_main_error(clone.folder, f"the branch {branch} is already merged; nothing was written")
     elif not pull_request:
         if not reviewed_forge(clone.folder):
-            raise CommandError(f"only main is deployed, but this clone is on {branch}", "git switch main")
+            raise not_on_main_error(clone.folder, f"only main is deployed, but this clone is on {branch}")
         if not with_commits and clone.git("rev-list", "-1", "HEAD", "--not", "--remotes=origin"):
             raise CommandError(
                 f"the branch {branch} has commits that are not pushed", "git push -u origin HEAD"
@@ -105,8 +112,9 @@ def _fetch_with_advice(clone: OperatorClone) -> None:
 def update_main(clone: OperatorClone, is_own: Recogniser | None = None) -> Base:
     """Bring main up to date. Raise CommandError for unpushed commits that `is_own` does not recognise."""
     if clone.branch() != "main":
-        raise CommandError("this clone is not on main", "git switch main")
+        raise not_on_main_error(clone.folder)
     clone.fetch()
+    require_current_history(clone.folder)
     return _follow_main(clone, is_own)
 
 
@@ -144,8 +152,10 @@ def _require_own(clone: OperatorClone, unpushed: list[str], is_own: Recogniser |
 def unrelated_commits_error(clone: OperatorClone, commits: list[str]) -> CommandError:
     listed = "".join(f"\n  {clone.subject(each)}" for each in commits)
     push = "git push" if clone.is_ancestor("origin/main", "HEAD") else f"{REBASE} && git push"
-    fix = MOVE_TO_BRANCH if reviewed_forge(clone.folder) else push
-    return CommandError(f"main has unrelated commits that are not pushed yet:{listed}", fix)
+    message = f"main has unrelated commits that are not pushed yet:{listed}"
+    if reviewed_forge(clone.folder):
+        return CommandError(message, MOVE_TO_BRANCH)
+    return local_rewrite_error(clone.folder) or CommandError(message, push)
 
 
 def _rebase_unfinished(clone: OperatorClone, head: str, main: str) -> str:

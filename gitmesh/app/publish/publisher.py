@@ -24,6 +24,7 @@ from gitmesh.app.publish.pull_requests import PushedBranch, ensure_pull_request,
 from gitmesh.app.publish.scratch import Scratch, temporary_worktree
 from gitmesh.app.workspace.behind_main import merge_with_deployed
 from gitmesh.app.workspace.checkout import Checkout, open_mesh, open_settings
+from gitmesh.app.workspace.git_advice import require_current_history
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
 from gitmesh.fsops import RootDir
@@ -208,6 +209,7 @@ def _push_with_retries(base: Base, scratch: Scratch, change: MeshChange) -> tupl
         attempts_left -= 1
         if not skips_fetch:
             fetch_deployed(clone.folder, deploy_branch)
+        require_current_history(clone.folder)
         if seen := git_output(clone.folder, "rev-parse", "--verify", upstream):
             scratch.follow(seen)
         commit = scratch.head

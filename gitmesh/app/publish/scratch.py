@@ -21,8 +21,9 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.log import announce_lock_wait
 from gitmesh.app.publish.ignored_files import lending_ignored_files
 from gitmesh.app.publish.key_merge import merge_keys
-from gitmesh.app.workspace.behind_main import REBASE
+from gitmesh.app.workspace.git_advice import REBASE, local_rewrite_error, pull_command
 from gitmesh.app.workspace.local_git import committed_bytes
+from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
 from gitmesh.repo.yaml.document import read
 
@@ -83,8 +84,11 @@ class Scratch(Struct):
         elif clone.is_ancestor(self.start, upstream):
             self._rebase(upstream)
         else:
+            may_force = clone.branch() == "main" and not reviewed_forge(clone.folder)
+            if may_force and (rewritten := local_rewrite_error(clone.folder)):
+                raise rewritten
             message = "origin has newer commits, and gitmesh does not rebase yours; nothing was pushed"
-            raise CommandError(message, "git pull --rebase --autostash")
+            raise CommandError(message, pull_command(clone.folder))
         self.start = upstream
 
     def _rebase(self, upstream: str) -> None:

@@ -13,6 +13,7 @@ from gitmesh.app.names import matching_ids, select_ids
 from gitmesh.app.status.mesh_status import open_readable, status_if_readable
 from gitmesh.app.status.service_history import ServiceHistory
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.git_advice import fetch_command
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.assess.history import HistoryEntry, with_outcomes
 from gitmesh.core.model.replicas import lead_of
@@ -35,7 +36,8 @@ def read_history(repo: Path | None, name: str | None, limit: int) -> HistoryPage
     checkout = checkout.fetched()
     if not approved_commit(checkout.folder, checkout.mesh.branch):
         if checkout.fetch_failed:
-            raise CommandError("origin could not be fetched, and this clone has no deployments", "git fetch")
+            message = "origin could not be fetched, and this clone has no deployments"
+            raise CommandError(message, fetch_command(checkout.folder))
         raise CommandError("the mesh is not deployed yet", "gitmesh sync")
     tip = f"refs/remotes/origin/{checkout.mesh.branch}"
     history = ServiceHistory(checkout.folder, tip, checkout.record)
@@ -56,7 +58,7 @@ def _warn_about_gaps(checkout: Checkout, *, has_reports: bool) -> None:
         from gitmesh.app.workspace.known_deployments import describe_unfetched_history  # lazy: only offline
 
         gap = describe_unfetched_history(checkout.folder, checkout.mesh.branch, checkout.files)
-        warn(f"warning: {gap}: git fetch")
+        warn(f"warning: {gap}: {fetch_command(checkout.folder)}")
     if not has_reports:
         warn("warning: the nodes' reports could not be read, so outcomes are unknown: gitmesh status")
     if git_output(checkout.folder, "rev-parse", "--is-shallow-repository") == "true":

@@ -9,7 +9,10 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.workspace.checkout import find_mesh_folder, open_mesh, open_settings
+from gitmesh.app.workspace.clone_layout import has_origin_main, layout_problem
+from gitmesh.app.workspace.git_advice import rebase_on_main_command, switch_to_main_command
 from gitmesh.app.workspace.local_git import git_output
+from gitmesh.repo.git.origin_branches import discarded_commit
 from gitmesh.repo.git.path_grammar import PathMeaning, Shape, classify_path
 from gitmesh.repo.git.tree import unadded_files
 
@@ -32,7 +35,7 @@ def find_local_edits(repo: Path | None, deployed: str) -> LocalEdits | None:
     pushed = [each.removeprefix("-") for each in listed if each.startswith("-")]
     base = (git_output(folder, "merge-base", "HEAD", *pushed) if pushed else None) or "HEAD"
     paths = _changed_files(folder, base)
-    if commits:  # a squash merge has published the files, but not the commits
+    if commits and has_origin_main(folder):  # a squash merge has published the files, but not the commits
         paths &= _changed_files(folder, "origin/main") | _changed_files(folder, "HEAD")
     paths |= _new_files(folder)
     if not paths:
@@ -69,7 +72,11 @@ def _meaning(path: str) -> object:
 
 def _publish_command(folder: Path, repo: Path | None) -> str:
     command, branch = "gitmesh sync --commit", git_output(folder, "branch", "--show-current")
-    if branch != "main" and not (branch and open_settings(folder).mesh.forge):
+    if layout_problem(folder):
+        command = "gitmesh check"
+    elif discarded_commit(folder):
+        command = f"{rebase_on_main_command(folder)} && gitmesh status"
+    elif branch != "main" and not (branch and open_settings(folder).mesh.forge):
         merged = shlex.quote(branch or git_output(folder, "rev-parse", "--short", "HEAD") or "HEAD")
-        command = f"git switch main && git merge {merged} && {command}"
+        command = f"{switch_to_main_command(folder)} && git merge {merged} && {command}"
     return command if repo is None else f"cd {shlex.quote(str(repo))} && {command}"

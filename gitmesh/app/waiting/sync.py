@@ -20,6 +20,8 @@ from gitmesh.app.waiting.await_deployment import await_deployment
 from gitmesh.app.waiting.pushed_change import sites_of, tolerating_earlier_failures, with_commit
 from gitmesh.app.waiting.sync_rounds import Polling
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.clone_layout import warn_about_layout
+from gitmesh.app.workspace.git_advice import PULL, local_rewrite_error, require_current_history
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted, last_seen_commit
 from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
 from gitmesh.app.workspace.operator_clone import OperatorClone
@@ -119,6 +121,7 @@ def _warn_about_edited_tags(status: MeshStatus, checkout: Checkout) -> None:
 
 def _check_pushed(folder: Path) -> None:
     """Raise `CommandError` for unpushed commits on main, and warn about other work that origin lacks."""
+    warn_about_layout(folder)
     if git_output(folder, "rev-list", "-1", "origin/main..HEAD", "--"):
         if git_output(folder, "branch", "--show-current") == MAIN:
             raise _unpushed_error(folder)
@@ -129,12 +132,14 @@ def _check_pushed(folder: Path) -> None:
 
 def _unpushed_error(folder: Path) -> CommandError:
     """Return an error that suggests a push only if origin is likely to accept it."""
+    OperatorClone(folder).fetch()  # a push may otherwise restore commits that origin has just discarded
+    require_current_history(folder)
     if reviewed_forge(folder):
         return CommandError("main has commits that are not on the forge", MOVE_TO_BRANCH)
     head, push = open_mesh(folder, "HEAD").fetched(), "git push && gitmesh sync"
     if git_output(folder, "rev-list", "-1", "HEAD..origin/main", "--"):
-        pull = "git pull --rebase" + " --autostash" * has_uncommitted(folder)
-        return CommandError("main has unpushed commits and is behind origin", f"{pull} && {push}")
+        behind = CommandError("main has unpushed commits and is behind origin", f"{PULL} && {push}")
+        return local_rewrite_error(folder) or behind
     if head.resolve()[1]:
         return CommandError("main has unpushed commits that would be refused", "gitmesh check")
     return CommandError("main has commits that are not pushed", push)

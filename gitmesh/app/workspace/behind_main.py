@@ -15,12 +15,12 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.git_advice import fetch_command, rebase_on_main_command
 from gitmesh.repo.git.log import fork_point, untracked_paths
 from gitmesh.repo.git.merge import MergeConflictError, merge_file
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.text.safe import safe
 
-REBASE = "git rebase --autostash origin/main"
 _FETCH_FAILED = "origin could not be fetched"
 
 
@@ -39,7 +39,8 @@ def open_to_edit(
         own = own.fetched(f"; {_FETCH_FAILED}")
     checkout = merge_with_deployed(own)
     if own.fetch_failed:
-        warn(f"warning: using {own.where}, so this clone may be missing recent deploys: git fetch")
+        update = fetch_command(own.folder)
+        warn(f"warning: using {own.where}, so this clone may be missing recent deploys: {update}")
     if checkout.on_branch:
         command = rebase_command(checkout.folder, checkout.on_branch)
         warn(safe(f"warning: this branch is behind main and is treated as if merged with it: {command}"))
@@ -112,7 +113,8 @@ def changes_on_branch(checkout: Checkout, changes: Mapping[str, bytes | None]) -
 def rebase_command(folder: Path, on_branch: Mapping[str, bytes | None]) -> str:
     """Return the command that rebases onto main, first adding untracked files that would block it."""
     new = untracked_paths(folder, [path for path, blob in on_branch.items() if blob is not None])
-    return f"git add {shlex.join(new)} && {REBASE}" if new else REBASE
+    rebase = rebase_on_main_command(folder)
+    return f"git add {shlex.join(new)} && {rebase}" if new else rebase
 
 
 def _merge_files(

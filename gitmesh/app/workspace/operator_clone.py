@@ -10,8 +10,10 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.workspace.behind_main import REBASE
+from gitmesh.app.workspace.clone_layout import has_origin_main, subfolder_problem
+from gitmesh.app.workspace.git_advice import REBASE, fetch_command, not_on_main_error
 from gitmesh.app.workspace.local_git import clone_origin_url
+from gitmesh.repo.git.origin_branches import LOCAL_MAIN, describe_missing_main
 from gitmesh.repo.git.origin_login import origin_login
 from gitmesh.repo.git.run import without_credentials
 from gitmesh.repo.git.tree import unadded_files
@@ -30,12 +32,24 @@ class OperatorClone(Struct, frozen=True):
     folder: Path
 
     def branch(self) -> str:
-        """Return the current branch. The clone must have an origin."""
+        """Return the current branch. The clone must have an origin and a supported layout."""
+        self.require_supported_layout()
         if clone_origin_url(self.folder) is None:
             raise CommandError(f"{self.folder.resolve()} has no remote `origin`", "git remote add origin URL")
         if not (name := self.git("branch", "--show-current")):
-            raise CommandError("this clone is not on a branch; nothing was written", "git switch main")
+            raise not_on_main_error(self.folder, "this clone is not on a branch; nothing was written")
         return name
+
+    def require_supported_layout(self) -> None:
+        """Raise if the mesh is in a subfolder, or if origin has branches but no main."""
+        problem = subfolder_problem(self.folder)
+        if problem is None and not has_origin_main(self.folder):
+            # Only origin knows: the clone may follow a single branch.
+            branches = self.run_git("ls-remote", "--heads", "origin").stdout.split()[1::2]
+            if branches and LOCAL_MAIN not in branches:
+                problem = describe_missing_main("origin", branches)
+        if problem:
+            raise CommandError(problem)
 
     def head(self) -> str:
         return self.git("rev-parse", "HEAD")
@@ -56,6 +70,7 @@ class OperatorClone(Struct, frozen=True):
         marker = ("-c", f"remote.origin.fetch=+{MOVED_REF}*:{FETCHED_MOVED_REF}*")
         fetch = (*marker, "fetch", "--quiet", "--prune", "origin")
         self.git(*fetch, failed="cannot fetch from origin", fix="git fetch")
+        self.require_supported_layout()
 
     def fast_forward(self, commit: str) -> None:
         """Advance the current branch to `commit`, keeping uncommitted changes."""
@@ -80,8 +95,14 @@ class OperatorClone(Struct, frozen=True):
 
     def unpushed(self) -> list[str]:
         """Return the commits that origin's main lacks, newest first."""
-        listed = ("rev-list", "origin/main..HEAD", "--")
-        return self.git(*listed, failed="origin has no main branch", fix="git push -u origin main").split()
+        if not has_origin_main(self.folder):
+            raise self._unknown_main_error()
+        return self.git("rev-list", "origin/main..HEAD", "--").split()
+
+    def _unknown_main_error(self) -> CommandError:
+        if self.git("ls-remote", "--heads", "origin", failed="cannot read origin's branches"):
+            return CommandError("this clone has not fetched origin's main", fetch_command(self.folder))
+        return CommandError("origin has no main branch", "git push -u origin main")
 
     def changed_paths(self, *compared: str) -> set[str]:
         """Return the paths that `git diff` lists for these arguments."""

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import announce_lock_wait
 from gitmesh.app.workspace.checkout import find_default_mesh
+from gitmesh.app.workspace.git_advice import pull_command
 from gitmesh.app.workspace.local_git import ORIGIN_CACHE, clone_origin_url, git_output, state_folder
 from gitmesh.repo.git.run import Access
 
@@ -75,7 +76,7 @@ def moved_origin_error(repository: Path, marker: str) -> CommandError:
     return CommandError(
         "this clone's origin is frozen, because the mesh has moved\n"
         "repeat `gitmesh forge setup` or `gitmesh node remove` if it was interrupted; then update this clone",
-        f"git remote set-url origin {shlex.quote(url)} && git pull",
+        f"git remote set-url origin {shlex.quote(url)} && {pull_command(repository)}",
     )
 
 

@@ -21,6 +21,7 @@ from gitmesh.app.keys.approvals import (
     trust_root_notices,
     wait_for_nodes,
 )
+from gitmesh.app.workspace.git_advice import PULL
 from gitmesh.app.workspace.origin import open_origin
 from gitmesh.cli.options import credentials_option, format_option, repo_option, restored_option
 from gitmesh.cli.output.approval import describe_keys, key_ids, key_texts
@@ -196,7 +197,7 @@ def _print_root_notices(origin: Origin) -> bool:
     lines, is_pending = trust_root_notices(origin)
     if lines:
         click.echo("\n".join(lines))
-        click.echo(f"  try: git pull && gitmesh trust {'sign' if is_pending else 'renew'} --key FILE")
+        click.echo(f"  try: {PULL} && gitmesh trust {'sign' if is_pending else 'renew'} --key FILE")
     return bool(lines)
 
 

@@ -16,6 +16,7 @@ from gitmesh.app.publish.edit_scope import affected_services, publish_all_change
 from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.waiting.pushed_change import main_before
 from gitmesh.app.workspace.checkout import open_settings
+from gitmesh.app.workspace.git_advice import PULL, switch_to_main_command
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.gaps import GapKind
 from gitmesh.assess.verdict import ChangeState, Outcome
@@ -71,7 +72,7 @@ def _describe_own_change(own: SyncOutput, services: Sequence[str]) -> str:
 
 def awaiting_merge(clone: OperatorClone, proposal: PushedBranch) -> SyncOutput:
     """Return the outcome of a sync that ended with a pull request."""
-    switch = "" if clone.branch() == "main" else "git switch main && "
-    lines = [*proposal.describe().splitlines(), f"next: {switch}git pull && gitmesh sync  # once merged"]
+    switch = "" if clone.branch() == "main" else f"{switch_to_main_command(clone.folder)} && "
+    lines = [*proposal.describe().splitlines(), f"next: {switch}{PULL} && gitmesh sync  # once merged"]
     document = {"v": 1, "result": "awaits-merge", "pull_request": to_builtins(proposal)}
     return SyncOutput("\n".join(map(safe, lines)), document, _EXIT_AWAITS_MERGE)

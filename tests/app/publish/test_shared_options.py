@@ -14,7 +14,8 @@ from gitmesh.assets import asset
 from gitmesh.cli.main import cli
 from gitmesh.core.model.mesh import Keys
 from gitmesh.images.registry import RemoteImage
-from gitmesh.trust.keys import AgeKey, SealingKey, SigningKey
+from gitmesh.trust.keys import AgeKey, SealingKey
+from tests.app.publish.command_lines import KEY, OWN_DRY_RUN, PLANNED, PLANNED_WITH_A_PAST, RECIPIENT
 from tests.app.publish.commands import SHOP, Attempt
 from tests.cli.mesh_setup import file_contents
 from tests.cli.small_mesh import commit, write_mesh
@@ -28,61 +29,7 @@ EDITS_NO_MESH_FILE = {
     *("help", "completion", "forge comment", "image outdated", "backup list", "backup run", "catalogue lint"),
     *("vault keys", "vault recover", "vault status", "trust key", "trust show", "node list"),
 }
-KEY, RECIPIENT = SigningKey.generate().public_text, AgeKey.generate().public_text
-PLANNED = {
-    "add": "wiki@athens",
-    "assign": "wiki athens",
-    "backup enable": "rest:http://127.0.0.9:1 --storage-key {folder}/login",
-    "hand": "later --new --file {folder}/login",
-    "image pin": "shop",
-    "image set": "shop 2",
-    "image update": "shop",
-    "move": "shop sparta",
-    "node add": "thebes --address 10.7.0.99 --token-file {folder}/token",
-    "node pause": "sparta --reason repair --until 2099-01-01",
-    "node rename": "sparta corinth",
-    "node replace": "sparta --on 127.0.0.1",
-    "node resume": "sparta",
-    "node revoke": "athens",
-    "place": "notes data /srv/notes",
-    "preview": "--prune",
-    "release": "shop {folder}/source --arch=amd64",
-    "remove": "notes",
-    "restore": "notes --keep-images",
-    "resume": "athens",
-    "set": "notes env.A=b",
-    "stop": "notes",
-    "sync": "--commit",
-    "trust client": "0.4.0 --key {key}",
-    "trust deployer": f"--set {KEY} --key {{key}}",
-    "trust join": f"carol {RECIPIENT} --key {{key}}",
-    "trust recovery": f"--add {RECIPIENT} --key {{key}}",
-    "trust renew": "--key {key}",
-    "trust roots": "--add {folder}/new.pub --key {key}",
-    "trust approvers": "--add {folder}/new.pub --key {key}",
-    "unassign": "notes athens",
-}
-"""The arguments with which each command has something to plan in the mesh of `commands.py`."""
-PLANNED_WITH_A_PAST = {
-    "catalogue remove": "extra",
-    "catalogue update": "extra",
-    "catalogue vendor": "more {folder}/extra",
-    "choose": "postgres-database postgres@sparta",
-    "forge token": "",
-    "node accept": "sparta --fingerprint same",
-    "node adopt": "sparta --from {folder}/running.json --match old=legacy",
-    "pin": "app db postgres@sparta",
-    "purge": "o1",
-    "reveal": f"app.key --to {RECIPIENT}",
-    "rollback": "notes",
-    "rotate": "app.key",
-    "trust leave": "carol --key {key}",
-    "trust sign": "--key {key}",
-    "trust vault": "--node delphi --public {folder}/vault.json --key {key}",
-}
-"""The same for the commands that need the mesh of `add_a_past`."""
 APP = "requires:\n  db: {module: postgres-database}\n  key: {module: secret}\ncontainers:"
-OWN_DRY_RUN = {"forge setup", "import compose", "node remove", "upgrade", "recover"}
 
 
 def leaves(command, *path):

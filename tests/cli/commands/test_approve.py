@@ -196,7 +196,7 @@ def test_second_operator_signs_pending_and_newer_approval(mesh: MeshSetup) -> No
     mesh.push()
     done = approve(mesh, "bob", "--yes")
     assert done.exit_code == 0, done.output
-    assert "pending approval 2" in done.output and "\nfull diff: git fetch && git diff " in done.output
+    assert "pending approval 2" in done.output and "\nfull diff: git --git-dir=" in done.output
     assert "approval 2 is signed by 2 of 2" in done.output and "approval 3 is signed by 1 of 2" in done.output
 
 

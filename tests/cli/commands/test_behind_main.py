@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from gitmesh.app.workspace.behind_main import REBASE
+from gitmesh.app.workspace.git_advice import REBASE
 from gitmesh.repo.yaml.git_artifacts import artifact_refusal
 from tests.cli.commands.test_edits_after_rename import deploy, run
 from tests.cli.mesh_setup import gitmesh

@@ -167,6 +167,7 @@ def test_unpushed_and_refused_commits_are_not_reported_as_deployed(mesh: World) 
     git(mesh.mesh, "push", "-q", "origin", "main")
     assert sync(mesh, code=3)["result"] == "refused"
     git(mesh.mesh, "commit", "--amend", "-qm", "Diverged")
+    git(mesh.mesh, "reflog", "expire", "--expire=all", "main")  # as if a teammate had pushed
     assert sync(mesh, code=1)["error"]["command"].startswith("git pull --rebase")
 
 

@@ -357,7 +357,7 @@ def test_outdated_clone_reports_pending_root(team: MeshSetup, people: dict[str, 
     for command in (["status"], ["approve"], ["approve", "--key", str(people["bob"].file)]):
         said = gitmesh(*command, "--repo", team.mesh).output
         assert "root 3 needs signatures from 1 of" in said and "no pending approvals" not in said, said
-    assert "git pull" in run(team, "sign", "--key", people["bob"].file, code=1)
+    assert "try: git " in run(team, "sign", "--key", people["bob"].file, code=1)
 
 
 def test_uncommitted_signed_root_is_reported(team: MeshSetup, people: dict[str, SshSigner]) -> None:

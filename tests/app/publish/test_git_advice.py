@@ -1,0 +1,152 @@
+"""Follow the git advice that gitmesh prints, with real git, until the command works or names a limit."""
+
+import json
+import re
+import shlex
+from unittest.mock import Mock
+
+import pytest
+from click.testing import CliRunner
+
+from gitmesh.cli.main import cli
+from tests.app.publish import git_states as states
+from tests.app.publish.commands import ASSIGNMENT
+from tests.app.publish.conditions import protect_main
+from tests.app.publish.git_states import assert_nothing_is_undone, shell
+from tests.conftest import forget_git_answers
+from tests.world import git
+
+pytestmark = pytest.mark.integration
+
+ADVICE = re.compile(r"(?m)(?:: (?:cd \S+ && )?|as if merged \()(git [^\n]+?)(?:  #.*|\))?$")
+COMMIT = "echo Mine > mine.txt; git add mine.txt; git commit -qm Mine"
+SET = "set notes env.A=b"
+SITUATIONS = {
+    "sync": (COMMIT, "sync"),
+    "edit": ("true", f"{SET} --sync"),
+    "edit after a commit": (COMMIT, f"{SET} --sync"),
+    "commit": (f"{COMMIT}; echo '# mine' >> {ASSIGNMENT}", "sync --commit"),
+    "proposal": (f"git switch -qc topic; {COMMIT}", f"{SET} --pr"),
+    "add on a branch": (f"git switch -qc topic; {COMMIT}", "add wiki@athens --yes"),
+}
+"""What the operator has done in the clone, and the command that they run next."""
+
+
+@pytest.fixture
+def gitmesh(attempt, monkeypatch):
+    """Run a command in a folder. Deployments are not awaited."""
+    monkeypatch.setattr("gitmesh.app.waiting.sync.await_deployment", Mock(side_effect=SystemExit(0)))
+    monkeypatch.setattr("gitmesh.app.add.run.await_service", Mock())
+
+    def run(folder, line):
+        forget_git_answers()
+        return CliRunner().invoke(cli, [*shlex.split(line), f"--repo={folder}"], catch_exceptions=False)
+
+    return run
+
+
+def follow(folder, output):
+    """Run the git commands that `output` suggests, and return them."""
+    suggested = list(dict.fromkeys(each.partition(" && gitmesh ")[0] for each in ADVICE.findall(output)))
+    for command in suggested:
+        shell(folder, command)
+    return suggested
+
+
+def cases():
+    shared = (states.subfolder, *states.RENAMED, *states.REWRITTEN, *states.PARTIAL)
+    for state in shared:
+        # `test_layouts.py` has the other commands in the unsupported states.
+        for name in ("sync", "commit", "add on a branch") if state in states.UNSUPPORTED else SITUATIONS:
+            yield pytest.param(state, *SITUATIONS[name], id=f"{state.__name__}-{name}")
+
+
+@pytest.mark.parametrize(("state", "work", "line"), list(cases()))
+def test_advice_leads_to_success_and_undoes_nothing(attempt, gitmesh, state, work, line):
+    world = attempt.world
+    shell(folder := state(world), work)
+    for _ in range(4):
+        done = gitmesh(folder, line)
+        suggested = follow(folder, done.output)
+        assert_nothing_is_undone(world, state)
+        if done.exit_code == 0 or not suggested:
+            break
+    if state in states.UNSUPPORTED:
+        assert not suggested and ("subfolder" in done.output or "no branch main" in done.output)
+    else:
+        assert done.exit_code == 0, done.output
+    if COMMIT in work:
+        assert git(folder, "log", "--all", "--reflog", "--format=%h", "--", "mine.txt")
+        is_on_main = state in (*states.REWRITTEN[:3], states.shallow) and "topic" not in work
+        assert not is_on_main or git(world.bare, "show", "main:mine.txt") == "Mine"
+
+
+@pytest.mark.parametrize("line", ["check", "set shop env.A=b", "plan", "status"])
+def test_a_branch_is_rebased_without_the_discarded_history(attempt, gitmesh, line):
+    world = attempt.world
+    folder = states.rewritten(world)
+    assert not world.deploy().refusals
+    shell(world.folder / "teammate", f"sed -i s/hello/hi/ {ASSIGNMENT}; git commit -qam Theirs; git push -q")
+    assert not world.deploy().refusals
+    shell(folder, "git switch -qc topic; echo '# mine' >> mesh.yaml; git commit -qam Mine; git fetch -q")
+    assert follow(folder, gitmesh(folder, line).output)
+    assert git(folder, "log", "--format=%s", "origin/main..HEAD") == "Mine"
+
+
+@pytest.mark.parametrize("state", states.PARTIAL[1:], ids=lambda each: each.__name__)
+def test_status_brings_a_commit_onto_main(attempt, gitmesh, state):
+    shell(folder := state(attempt.world), f"sed -i s/hello/hi/ {ASSIGNMENT}; git commit -qam Mine")
+    assert follow(folder, gitmesh(folder, "status").output)
+    assert gitmesh(folder, "sync --commit").exit_code == 0
+    assert git(attempt.world.bare, "log", "-1", "--format=%s", "main") == "Mine"
+
+
+@pytest.mark.parametrize("line", ["sync", "sync --commit", f"{SET} --sync"])
+@pytest.mark.parametrize("choice", [0, 1], ids=["publish", "keep"])
+def test_the_operators_own_rewrite_is_their_choice(attempt, gitmesh, line, choice):
+    world, leak = attempt.world, states.LEAK
+    shell(world.mesh, f"touch {leak} mine.txt; git add -A; git commit -qm Leak; git push -q")
+    shell(world.mesh, f"git rm -q {leak}; git commit -q --amend -m Clean")
+    done = gitmesh(world.mesh, line)
+    assert done.exit_code == 1 and "try:" not in done.output
+    shell(world.mesh, ADVICE.findall(done.output)[choice])
+    assert gitmesh(world.mesh, line).exit_code == 0
+    assert bool(git(world.bare, "log", "main", "--", leak)) == bool(choice)
+
+
+def test_the_pull_after_a_merge_drops_a_discarded_commit(attempt, gitmesh):
+    world = attempt.world
+    git(world.mesh, "config", "pull.rebase", "false")
+    protect_main(world)
+    proposed = gitmesh(world.mesh, f"{SET} --sync")
+    (world.bare / "hooks/update").unlink()
+    assert follow(states.rewritten(world), proposed.output)
+    assert git(world.mesh, "rev-parse", "HEAD") == git(world.bare, "rev-parse", "main")
+
+
+@pytest.mark.parametrize("state", [*states.REWRITTEN, *states.PARTIAL], ids=lambda each: each.__name__)
+def test_the_update_before_a_signature_brings_main(attempt, gitmesh, state):
+    world = attempt.world
+    folder = state(world)
+    shell(world.folder / "teammate", "git pull -q; git commit -q --allow-empty -m Later; git push -q")
+    key = world.root("delphi") / "etc/gitmesh/root.key"
+    assert follow(folder, gitmesh(folder, f"trust sign --key {key}").output)
+    expected = "feature" if state is states.shallow_branch else "main"
+    assert git(folder, "rev-parse", "HEAD") == git(world.bare, "rev-parse", expected)
+
+
+def test_a_plan_gets_its_record_after_the_suggested_fetch(attempt, gitmesh):
+    folder, line = states.rewritten(attempt.world), "plan --fail-on=data"
+    assert follow(folder, gitmesh(folder, line).output)
+    assert gitmesh(folder, line).exit_code != 1
+
+
+def test_no_fix_restores_a_file_that_a_rewrite_removed(attempt, gitmesh):
+    world = attempt.world
+    shell(
+        world.mesh,
+        "git rm -rq modules/notes; git reset -q --soft $(git commit-tree -m Anew $(git write-tree))",
+    )
+    git(world.mesh, "push", "-qf")
+    (refusal,) = json.loads(gitmesh(world.mesh, "check --format=json").stdout)["refusals"]
+    assert not [each for each in refusal["answers"] if "git restore" in (each.get("command") or "")]
