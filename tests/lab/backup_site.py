@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gitmesh.app.nodes.install import VENV
+from gitmesh.app.nodes.install import PROGRAM
 from tests.host.backup.storage_servers import PASSWORD, USER, WEED, seaweedfs_command
 from tests.lab.lab import Lab
 from tests.lab.network import MESH
@@ -22,7 +22,8 @@ _RESTIC = f"""\
 for last; do :; done
 test "$last" = init || exec /usr/bin/restic "$@"
 /usr/bin/restic "$@" &&
-    PYTHONPATH={PROJECT} exec {VENV}/bin/python {PROJECT}/tests/lab/programs/cheapen_key.py "$@"
+    PYTHONPATH={PROJECT} exec "$(dirname "$(readlink {PROGRAM})")/python" \\
+    {PROJECT}/tests/lab/programs/cheapen_key.py "$@"
 """
 
 

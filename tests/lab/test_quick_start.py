@@ -14,7 +14,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from gitmesh.app.nodes.install import VENV
+from gitmesh.app.nodes.install import PROGRAM, VENV
 from gitmesh.host.pull.image_check import STATE_FILE
 from tests.lab.debian import bare_debian
 from tests.lab.lab import Lab
@@ -145,12 +145,10 @@ def unattended_recipe(title: str) -> str:
 def test_upgrade_reinstalls_gitmesh_and_commits_no_user_edits(booted: Lab) -> None:
     """The first node has a different build. The second lost its packages, as after a Python upgrade."""
     hook = "/srv/git/example.git/hooks/post-receive"
-    source = f"{VENV}/lib/*/site-packages/gitmesh/fsops.py"
-    booted[SERVER].shell(f"echo '# of old' | tee -a {hook} {source} > {VENV}/installed.sha256")
-    booted[SECOND].shell(f"rm -r {VENV}/lib")
-    # The same failure as when the controller's timer fires during the reinstallation.
-    job = "example.gitmesh-controller.deploy.job.service"
-    booted[SERVER].shell(f"cd {VENV}/bin && mv gitmesh away && ! systemctl start {job} && mv away gitmesh")
+    build = f"$(dirname $(readlink {PROGRAM}))/.."
+    source = f"{build}/lib/*/site-packages/gitmesh/fsops.py"
+    booted[SERVER].shell(f"echo '# of old' | tee -a {hook} {source} > {build}/installed.sha256")
+    booted[SECOND].shell(f"rm -r {build}/lib")
     output = run_on_laptop(
         booted, f"echo mine >> example/README.md; {unattended_recipe('Upgrade manually')}"
     ).said

@@ -43,7 +43,7 @@ def is_workstation() -> bool:
     """Return whether this machine is neither a node nor a server that is being prepared as one."""
     if sys.platform != "linux":
         return True
-    if sys.prefix == VENV or any(map(os.path.exists, _NODE_FOLDERS)):
+    if sys.prefix.startswith(VENV) or any(map(os.path.exists, _NODE_FOLDERS)):
         return False
     if os.geteuid() != 0 or not has_systemd(Path("/")):
         return True

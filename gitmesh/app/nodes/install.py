@@ -16,16 +16,17 @@ from gitmesh.app.nodes.own_wheel import WHEEL, build_requirements, build_wheel
 from gitmesh.app.remote.access import HERE, Route
 from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.remote.ssh import run_as_root
-from gitmesh.core.model.controller_job import CONTROLLER_UNITS
 from gitmesh.core.model.format_versions import release_numbers
-from gitmesh.host.node.home import HOME
 from gitmesh.host.node.installation import NODE_FILE
 
 PROGRAM = "/usr/local/bin/gitmesh"
 VENV = "/usr/local/lib/gitmesh"
-"""The virtual environment. It is outside /opt/gitmesh, where nodes delete unused releases."""
-_INSTALLED_DIGEST = f"{VENV}/installed.sha256"
-"""The wheel's digest, written after a complete install. Two builds can share a version number."""
+"""The folder with a virtual environment for each installed build. Before 0.7.0, it was itself the only one.
+
+It is outside /opt/gitmesh, where nodes delete unused releases.
+"""
+_INSTALLED_DIGEST = "installed.sha256"
+"""An environment's file with the wheel's digest. Two builds can share a version number."""
 PACKAGES = (
     *("ca-certificates", "git", "openssh-client", "openssh-server", "python3-venv", "dbus", "iproute2"),
     *("podman", "netavark", "aardvark-dns", "catatonit", "iptables", "wireguard-tools", "rsync"),
@@ -54,10 +55,8 @@ grep -v ' lo$' /proc/net/ipv6_route | grep -q '^0* 00 ' && echo "default-route i
 command -v apt-get > /dev/null || echo "package-manager other"
 test -d /run/systemd/system && echo "systemd runs"
 df -Pk /var/lib | sed -n '2s/^[^ ]* *[0-9]* *[0-9]* *\([0-9]*\).*/free \1/p'
-# pip outlives an interrupted upgrade, and gitmesh looks broken until it ends.
-test -d {VENV} && test ! -e {_INSTALLED_DIGEST} && test -d /{HOME} && flock /{HOME} true
 test -e {PROGRAM} && echo "gitmesh $(runuser -u nobody -- {PROGRAM} --version 2>&1 | tail -n 1)"
-test "$(readlink {PROGRAM})" = {VENV}/bin/gitmesh && echo "wheel $(cat {_INSTALLED_DIGEST})"
+link=$(readlink {PROGRAM} | grep '^{VENV}/') && echo "wheel $(cat ${{link%/bin/*}}/{_INSTALLED_DIGEST})"
 sed -n 's/^node: /node /p; s/^root_sha256: /root /p; s/^origin: /origin /p' /{NODE_FILE} | tr -d "'\""
 wanted='{" ".join(PACKAGES)}' lacks=
 test -d /sys/module/wireguard || modprobe -nq wireguard || wanted="$wanted {USERSPACE_WIREGUARD}"
@@ -92,6 +91,22 @@ apt_get() {
   echo "$output"; return 1
 }
 """
+# Jobs, hooks and workers may start at any moment, so no environment changes while it is in use (decision 21).
+# The lock is needed because this script outlives an interrupted SSH connection.
+_INSTALL_BESIDE = f"""\
+exec 9< {VENV}; flock 9
+new=$(mktemp -d {VENV}/build-XXXXXX); chmod 755 "$new"; cd "$new"
+mv ../{WHEEL} .; cat > requirements.txt
+is_used() {{
+  readlink {PROGRAM} | grep -qF "$1/bin/" ||
+    grep -qrsF "$1/bin/" /etc/systemd/system /run/systemd/system /run/systemd/transient
+}}
+for old in {VENV}/build-*; do test "$old" = "$new" || is_used "$old" || rm -rf "$old"; done
+is_used {VENV} || find {VENV} -mindepth 1 -maxdepth 1 ! -name 'build-*' -exec rm -rf {{}} +
+python3 -m venv "$new"
+bin/pip install --quiet --no-input -r requirements.txt
+sha256sum {WHEEL} | cut -c-64 > {_INSTALLED_DIGEST}
+sync -f .; ln -sf "$new/bin/gitmesh" {PROGRAM}.new; mv -T {PROGRAM}.new {PROGRAM}"""
 
 
 class Obstacle(Struct, frozen=True):
@@ -164,7 +179,7 @@ class Survey(Struct, frozen=True):
         """
         if not self.all("gitmesh"):
             return True
-        if not self.all("wheel") or (self.host == HERE and sys.prefix == VENV):
+        if not self.all("wheel") or (self.host == HERE and sys.prefix.startswith(VENV)):
             return False
         return not self.release() or self.one("wheel") != sha256(build_wheel()).hexdigest()
 
@@ -274,30 +289,13 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
         )
     if not survey.needs_gitmesh():
         return
-    # Keep a working gitmesh until pip has downloaded everything: git rejects pushes without it.
-    prepare = (
-        f"rm -f {_INSTALLED_DIGEST} {VENV}/*.whl" if survey.release() else f"python3 -m venv --clear {VENV}"
-    )
-    between_pulls = f"flock /{HOME} " if survey.release() and survey.one("root") else ""
     yield ShellStep(
         host,
-        f"{prepare}\ncat > {VENV}/{WHEEL}",
+        f"mkdir -p {VENV}\ncat > {VENV}/{WHEEL}",
         build_wheel,
         "Copy this version of gitmesh to the machine and install it.",
     )
-    yield ShellStep(
-        host,
-        f"cd {VENV} && cat > requirements.txt\n"
-        f"{between_pulls}bin/pip install --quiet --no-input --force-reinstall -r requirements.txt\n"
-        f"sha256sum {WHEEL} | cut -c-64 > {_INSTALLED_DIGEST}\n"
-        # Link last, so that a gitmesh on PATH is always completely installed.
-        f"sync -f . && ln -sf {VENV}/bin/gitmesh {PROGRAM}",
-        lambda: build_requirements(WHEEL, build_wheel()),
-    )
-    if survey.one("root"):
-        # The controller's timer may have fired while gitmesh was being replaced. Without a retry, status
-        # reports that failure until the next run.
-        yield ShellStep(host, f"systemctl start --all --state=failed '{CONTROLLER_UNITS}' || true")
+    yield ShellStep(host, _INSTALL_BESIDE, lambda: build_requirements(WHEEL, build_wheel()))
 
 
 def install_if_missing(host: str, on_step: StepCallback) -> None:

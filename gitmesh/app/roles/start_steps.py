@@ -398,7 +398,7 @@ def undo_steps(survey: Survey, name: str) -> Iterator[ShellStep]:
         " ".join(["rm -f", *(f"{repo}/{each}" for each in _HOOKS)]),
         f"test ! -e {_AUTHORIZED_KEYS} || {_AS_GIT} "
         f"sed -i '/^{ACCOUNTS_BEGIN}/,/^{ACCOUNTS_END}/d; / {_KEY_COMMENT}$/d' {_AUTHORIZED_KEYS}",
-        f'test "$(readlink {PROGRAM})" != {VENV}/bin/gitmesh || rm {PROGRAM}',
+        f"case $(readlink {PROGRAM}) in {VENV}/*) rm {PROGRAM} ;; esac",
         f"rm -rf {VENV}",
     ]
     yield ShellStep(

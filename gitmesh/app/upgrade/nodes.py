@@ -22,7 +22,7 @@ from gitmesh.app.roles.start_steps import SSH_CONFIG, hook_steps
 from gitmesh.app.status.mesh_status import fetch_with_reports, status_of
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.condition import BACKUP_REASONS, Condition, Reason, Severity
-from gitmesh.host.node.home import HOME, SERVICE
+from gitmesh.host.node.home import SERVICE
 from gitmesh.host.node.settings import SETTINGS_FILE
 
 _SETTLE_SECONDS = 240
@@ -119,7 +119,7 @@ def _find_obstacles(checkout: Checkout, name: str, survey: Survey, health: NodeH
         yield Obstacle(
             f"{PROGRAM} was installed manually", f"run `rm {PROGRAM}` on the node, or see {_MANUAL_GUIDE}"
         )
-    # A transfer's worker runs outside the pull's lock, so it would import modules of both versions.
+    # A transfer's worker runs outside the pull's lock, so two versions would share its journal.
     if survey.release() and any(each.reason is Reason.TRANSFERRING for each in health.conditions):
         yield Obstacle("the node is transferring data", "gitmesh status --watch")
     yield from machine_obstacles(survey)
@@ -162,8 +162,6 @@ def install_and_verify(
 
 def _upgrade_steps(checkout: Checkout, survey: Survey) -> Iterator[ShellStep]:
     """Yield the steps. Those after the installation always run, because an interruption may skip them."""
-    # pip outlives an interrupted SSH connection, and holds this lock until it ends.
-    yield ShellStep(survey.route, f"flock /{HOME} true", purpose="Wait for any running pull.")
     yield from installation_steps(survey)
     if survey.one("ufw-ipv6"):
         yield ufw_ipv6_step(survey.route)

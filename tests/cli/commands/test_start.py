@@ -210,8 +210,8 @@ def test_rerun_replaces_different_or_broken_installation(laptop: Laptop) -> None
         return laptop.start("--dry-run", **ours | facts).output
 
     assert "gitmesh deploy" in said() and "pip install" not in said()
-    assert "pip install" in said(wheel="other") and "--clear" not in said(wheel="other")
-    assert "--clear" in said(gitmesh="ModuleNotFoundError: No module named 'gitmesh'")
+    assert "pip install" in said(wheel="other")
+    assert "pip install" in said(gitmesh="ModuleNotFoundError: No module named 'gitmesh'")
     assert "newer than the local" in said(gitmesh="gitmesh 99.0.0", wheel="other")
     assert "rm /usr/local/bin/gitmesh" in said(gitmesh="gitmesh 0.1.0", wheel=""), "its owner installed that"
 

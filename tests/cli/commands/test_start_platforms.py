@@ -14,7 +14,6 @@ from gitmesh.app.nodes.preflight import PLATFORMS_DOC
 from gitmesh.app.remote.access import HERE, Route
 from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.cli.output.node_setup import offer_ufw_rules
-from gitmesh.host.node.home import HOME
 from gitmesh.repo.load.commit import load
 from tests.cli.commands.test_start import Laptop, laptop, running_node_facts
 from tests.real import require
@@ -86,30 +85,6 @@ def test_failed_installation_stops_only_for_a_required_package(
         (tmp_path / program).symlink_to(shutil.which("false"))
     step = next(install.installation_steps(Survey(Route(HERE), {"root": ["digest"], "lacks": [package]})))
     assert subprocess.run(["sh", "-ec", f"PATH={tmp_path}:$PATH\n{step.script}"]).returncode == code
-
-
-@pytest.mark.real
-def test_survey_waits_for_an_interrupted_installation(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    require(shutil.which("flock"), "flock is not installed")
-    script = install._SURVEY_SCRIPT.partition("wanted=")[0]  # the rest runs apt
-    script = script.replace(install.PROGRAM, f"{tmp_path}/link")
-    script = script.replace(install.VENV, str(tmp_path)).replace(f"/{HOME}", str(tmp_path))
-    monkeypatch.setattr(install, "_SURVEY_SCRIPT", script)
-    (tmp_path / "link").symlink_to(tmp_path / "bin/gitmesh")
-    # This installation ends only when another process waits for its lock.
-    pip = (
-        f"echo; until grep -q -- '-> FLOCK.*:{tmp_path.stat().st_ino} ' /proc/locks; do sleep 0.1; done\n"
-        "echo complete > installed.sha256"
-    )
-    command = ["flock", "--no-fork", ".", "sh", "-c", pip]
-    with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE) as running:
-        try:
-            running.stdout.readline()
-            assert Survey.of(HERE).one("wheel") == "complete"
-        finally:
-            running.kill()
 
 
 def test_ufw_rules_match_the_node(laptop: Laptop) -> None:
