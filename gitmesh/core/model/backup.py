@@ -264,8 +264,9 @@ class Manifest(Struct, frozen=True, kw_only=True):
 class Point(Struct, frozen=True, order=True, kw_only=True):
     """A restore point. Points sort by generation first, so a former node cannot add the newest one.
 
-    `id` is the snapshot with the manifest, and `files` the one with the directories. `size` is the restored
-    size in bytes. `reason` is `schedule`, `manual`, `upgrade`, `release`, `restore` or `removal`.
+    `id` is the snapshot with the manifest, and `files` the one with the directories. These are short IDs for
+    people, except that two points never share an `id`. `size` is the restored size in bytes.
+    `reason` is `schedule`, `manual`, `upgrade`, `release`, `restore` or `removal`.
     Format 0.4.0 added the fields after `commit`, which are None when unused so that reports omit them.
     """
 

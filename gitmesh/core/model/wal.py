@@ -15,7 +15,7 @@ Positions are byte offsets in the log (LSNs), and times are Unix seconds.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
 from urllib.parse import quote, unquote
 
@@ -23,6 +23,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.model import codec
+from gitmesh.core.model.snapshot_tags import short_id, tag_values
 
 SLOT = "gitmesh_backup"
 SLOT_LIMIT = "max_slot_wal_keep_size"
@@ -31,7 +32,6 @@ BASE_TAG = "base"
 PARTIAL = ".partial"
 UNSAVED_SECONDS = 300
 """How long writes may stay unsaved before that is a failure."""
-_LOG_TAG = "log="
 
 
 class LogSpec(Struct, frozen=True, kw_only=True):
@@ -104,18 +104,28 @@ class LogSnapshot(Struct, frozen=True, kw_only=True):
         return (*self.earlier, self.id)
 
     def to_tags(self) -> list[str]:
-        """Return the restic options that describe this snapshot, so that a listing needs no downloads."""
-        text = json.dumps(codec.encode(replace(self, id="")), separators=(",", ":"))
-        return ["--tag=" + _LOG_TAG + quote(text, safe="{}[]:/@")]  # restic splits tags at commas and quotes
+        """Return the restic options that describe this snapshot, so that a listing needs no downloads.
+
+        Full IDs have tags of their own. 0.6.0 would prune the snapshots that they name if the JSON had them.
+        """
+        base, earlier = replace(self.base, id=short_id(self.base.id)), tuple(map(short_id, self.earlier))
+        document = codec.encode(replace(self, id="", base=base, earlier=earlier))
+        # restic splits tags at commas and quotes.
+        text = quote(json.dumps(document, separators=(",", ":")), safe="{}[]:/@")
+        tags = [f"log={text}", f"base={self.base.id}", *(f"earlier={each}" for each in self.earlier)]
+        return [f"--tag={each}" for each in tags]
 
     @classmethod
-    def from_tags(cls, id_: str, tags: Iterable[str]) -> LogSnapshot | None:
-        """Return None for a base, and for any other snapshot that is not a log snapshot."""
-        text = next((each.removeprefix(_LOG_TAG) for each in tags if each.startswith(_LOG_TAG)), "")
+    def from_tags(cls, id_: str, tags: Sequence[str]) -> LogSnapshot | None:
+        """Return None for anything but a log snapshot. One from 0.6.0 names the others by short IDs."""
         try:
-            return replace(codec.decode(cls, json.loads(unquote(text))), id=id_)
+            [text] = tag_values(tags, "log")
+            found = codec.decode(cls, json.loads(unquote(text)))
+            [base_id] = tag_values(tags, "base") or [found.base.id]
         except (ValueError, codec.DecodeError):
             return None
+        earlier = tuple(tag_values(tags, "earlier")) or found.earlier
+        return replace(found, id=id_, base=replace(found.base, id=base_id), earlier=earlier)
 
 
 class LogSpan(Struct, frozen=True, kw_only=True):

@@ -14,6 +14,7 @@ from pathlib import PurePath
 import msgspec
 from msgspec import Struct
 
+from gitmesh.core.model.snapshot_tags import short_id
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, literal_pattern
 
 _ENTRY_START = b'{"path":'
@@ -66,7 +67,8 @@ def list_entries(repository: Repository, snapshot: str, path: str) -> Iterator[S
         last = rest.rpartition(b'],"hits":')[0]
         yield decoder.decode(_ENTRY_START + last.rpartition(_ENTRY_START)[2])
     except msgspec.DecodeError:  # `find` succeeds even if it finds nothing or cannot read a folder
-        raise BackupError(f"{path} is missing or unreadable in {snapshot}", BackupCause.CORRUPT) from None
+        message = f"{path} is missing or unreadable in {short_id(snapshot)}"
+        raise BackupError(message, BackupCause.CORRUPT) from None
 
 
 def measure(repository: Repository, sources: Iterable[tuple[str, str]]) -> Extent:

@@ -32,6 +32,7 @@ from gitmesh.host.backup.bucket_inventory import BucketInventory, ListedObject
 from gitmesh.host.backup.dumps import spare_bytes
 from gitmesh.host.backup.points import PART_TAG
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, Saved
+from gitmesh.host.backup.snapshot_ids import SnapshotIndex
 from gitmesh.host.data.drivers.bucket_archive import ArchiveWriter, add_object, object_digest, object_metadata
 from gitmesh.host.data.drivers.bucket_index import INDEX, segment_name
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
@@ -67,10 +68,13 @@ class SegmentedBucket:
         fsops.make_directory(self._folder, 0o700)
         cache = repository.storage.cache
         self._file = _inventory_file(cache.parent / "buckets" if cache else scratch, spec.name)
-        snapshots = {each["short_id"] for each in repository.snapshots()}
+        snapshots = SnapshotIndex(repository.snapshots())
         with self._inventory_errors():
             self._inventory = BucketInventory(self._file, scratch)
-            if self._inventory.snapshot() not in snapshots:
+            matches = snapshots.matching(self._inventory.snapshot())  # the ID is short before 0.7.0
+            if len(matches) == 1:
+                self._inventory.commit(matches[0]["id"])
+            else:
                 self._inventory.clear()
 
     def update(self, deadline: float = math.inf) -> None:

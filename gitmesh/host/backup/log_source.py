@@ -126,7 +126,8 @@ class LogSource(Struct, frozen=True):
         """Return the history to replay, after uploading the live server's log if that is needed."""
         snapshots, second = list_logs(repository), self.log.second
         if self.log.snapshot or second is None:
-            history = next((each for each in snapshots if each.id[:8] == self.log.snapshot[:8]), None)
+            # 0.6.0 requested a lost server's newest snapshot by its short ID.
+            history = select_history(each for each in snapshots if each.id.startswith(self.log.snapshot))
             if history and second is not None and not history.base.time <= second <= history.time:
                 history = None
         else:

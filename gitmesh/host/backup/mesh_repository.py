@@ -17,7 +17,9 @@ from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.core.model.backup import Point
+from gitmesh.host.backup.points import find_point
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository
+from gitmesh.host.backup.snapshot_ids import SnapshotIndex
 from gitmesh.trust.documents import Root
 from gitmesh.trust.keys import SigningKey
 from gitmesh.trust.secret import Secret
@@ -74,5 +76,6 @@ def unseal_passwords(sealed: Repository, key_file: Path, problems: list[str]) ->
 
 def download_archive(repository: Repository, point: Point, folder: Path) -> None:
     """Fetch only the two known files, because the snapshot is not verified yet."""
+    snapshot = find_point(SnapshotIndex(repository.snapshots()), point.id, point.time)
     for name in (MANIFEST, BUNDLE):
-        fsops.write(folder / name, repository.dump(point.id, name))
+        fsops.write(folder / name, repository.dump(snapshot["id"], name))

@@ -13,8 +13,9 @@ from typing import IO
 from msgspec.structs import replace
 
 from gitmesh.core.model.backup import Point
+from gitmesh.core.model.snapshot_tags import short_id
 from gitmesh.host.backup.bucket_reader import BucketReader
-from gitmesh.host.backup.points import MANIFEST, parse_manifest
+from gitmesh.host.backup.points import open_point
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
 from gitmesh.host.backup.saved_items import Contents, ItemKind, PathMissingError, SavedItem, read_chunks
 from gitmesh.host.backup.subtrees import RemainingSubtrees
@@ -29,8 +30,9 @@ class PointReader:
     """
 
     def __init__(self, repository: Repository, point: Point, scratch: Path) -> None:
-        self._repository, self._point, self._scratch = repository, point, scratch
-        self._manifest = parse_manifest(repository.dump(point.id, MANIFEST))
+        self._repository, self._scratch = repository, scratch
+        self._point = open_point(repository, point.id, point.time)
+        self._manifest = self._point.manifest
         self._dumps = {f"{name}.sql": name for name in self._manifest.databases}
         self._stack = ExitStack()
 
@@ -92,7 +94,7 @@ class PointReader:
         name, slash, rest = path.partition("/")
         if name not in self._manifest.directories and path not in self._dumps:
             raise PathMissingError
-        sources = self._manifest.sources(self._dumps.get(name, name), self._point.id)
+        sources = self._point.sources(self._dumps.get(name, name))
         return [(snapshot, location + slash + rest) for snapshot, location in sources]
 
     def _scan(self, source: tuple[str, str], path: str, *options: str) -> Iterator[SavedItem]:
@@ -112,7 +114,7 @@ class PointReader:
                         owner=(node["uid"], node["gid"]),
                     )
         if not has_snapshot:  # restic 0.14 only warns
-            raise BackupError(f"the snapshot {snapshot} does not exist", BackupCause.CORRUPT)
+            raise BackupError(f"the snapshot {short_id(snapshot)} does not exist", BackupCause.CORRUPT)
 
     def _children(self, path: str) -> Iterator[SavedItem]:
         """Yield the item at `path` and those directly in it. Folders may repeat."""

@@ -9,7 +9,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from msgspec import Struct
+from msgspec import Struct, json
 
 from gitmesh import fsops
 from gitmesh.core.model.backup import BackupSet, Manifest
@@ -18,7 +18,7 @@ from gitmesh.host.adapters.base import BackendDownError, BackendTimeoutError, Re
 from gitmesh.host.backup.batches import Extent, RestoreBatch, divide, list_entries, measure
 from gitmesh.host.backup.download import RESULT, download, download_batches, merge
 from gitmesh.host.backup.job import node_storage
-from gitmesh.host.backup.points import MANIFEST, parse_manifest, repository_of
+from gitmesh.host.backup.points import OpenedPoint, open_point, repository_of
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, literal_pattern
 from gitmesh.host.backup.saved_logins import find_saved_logins
 from gitmesh.host.data.drivers.base import (
@@ -54,8 +54,8 @@ class PointSource(Struct, frozen=True):
     bundle: OpenedBundle
 
     def observe(self) -> int:
-        with self._opened() as (repository, manifest):
-            self._check_keys(repository, manifest)
+        with self._opened() as (repository, point):
+            self._check_keys(repository, point)
         return self.extent().size
 
     def extent(self) -> Extent:
@@ -63,8 +63,8 @@ class PointSource(Struct, frozen=True):
         root, file = self.context.root, self._state_file("extent")
         extent = load_state(root, file, Extent)
         if extent is None:
-            with self._opened() as (repository, manifest):
-                extent = self._recorded_extent(manifest) or measure(repository, self._sources(manifest))
+            with self._opened() as (repository, point):
+                extent = self._recorded_extent(point.manifest) or measure(repository, self._sources(point))
             save_state(root, file, extent)
         return extent
 
@@ -88,8 +88,8 @@ class PointSource(Struct, frozen=True):
         root = self.context.root
         for name in ("extent", "batches"):  # an interrupted call may have narrowed them
             root.remove(self._state_file(name))
-        with self._opened() as (repository, manifest), self._difference() as difference:
-            bucket = manifest.buckets[self._saved_name(manifest)]
+        with self._opened() as (repository, point), self._difference() as difference:
+            bucket = point.manifest.buckets[self._saved_name(point.manifest)]
             try:
                 if not bucket.snapshot or not self._read_live(difference):
                     return None
@@ -119,13 +119,13 @@ class PointSource(Struct, frozen=True):
         root, file = self.context.root, self._state_file("batches")
         batches = load_state(root, file, tuple[RestoreBatch, ...])
         if batches is None:
-            with self._opened() as (repository, manifest):
-                name = self._saved_name(manifest)
+            with self._opened() as (repository, point):
+                manifest, name = point.manifest, self._saved_name(point.manifest)
                 has_segments = name in manifest.buckets and manifest.buckets[name].snapshot
                 if not has_segments and name not in manifest.directories:
                     return ()
                 batches = ()
-                for snapshot, path in self._sources(manifest):
+                for snapshot, path in self._sources(point):
                     entries = list_entries(repository, snapshot, path)
                     batches += tuple(divide(entries, snapshot, path, BATCH_BYTES))
             save_state(root, file, batches)
@@ -139,8 +139,8 @@ class PointSource(Struct, frozen=True):
         """Return an upper bound for the size of one archive that a bucket's provider receives."""
         if not self.batches():  # format 0.3.0
             return self.extent().size
-        with self._opened() as (repository, manifest):
-            [(snapshot, path)] = self._sources(manifest)
+        with self._opened() as (repository, point):
+            [(snapshot, path)] = self._sources(point)
             largest = max(each.size for each in list_entries(repository, snapshot, path))
         return min(largest, self.largest_download(), self.extent().size)
 
@@ -188,8 +188,8 @@ class PointSource(Struct, frozen=True):
 
     def _select(self, segments: set[str]) -> tuple[RestoreBatch, ...]:
         """Return the batches that download `segments`, or one without patterns if there are none."""
-        with self._opened() as (repository, manifest):
-            [(snapshot, path)] = self._sources(manifest)
+        with self._opened() as (repository, point):
+            [(snapshot, path)] = self._sources(point)
             batches = [RestoreBatch(snapshot, path)]
             for entry in list_entries(repository, snapshot, path) if segments else ():
                 if Path(entry.path).name in segments:
@@ -212,9 +212,9 @@ class PointSource(Struct, frozen=True):
             merge(self._export_batches(self.batches(), into / _UNPACKED), into)
             return
         size = self.extent().size
-        with self._opened() as (repository, manifest), watch_restore(into, disk_alone=True):
+        with self._opened() as (repository, point), watch_restore(into, disk_alone=True):
             restored = download(
-                repository, self._sources(manifest), into / _UNPACKED, size=size, progress=self._show
+                repository, self._sources(point), into / _UNPACKED, size=size, progress=self._show
             )
         if restored.is_dir():
             owner = restored.stat()
@@ -224,7 +224,7 @@ class PointSource(Struct, frozen=True):
         elif restored.exists():  # a killed process may have moved it already
             restored.rename(into / DUMP)
         if self.context.part.target.kind is Storage.DATABASE:
-            limit = manifest.databases[self._saved_name(manifest)].connection_limit
+            limit = point.manifest.databases[self._saved_name(point.manifest)].connection_limit
             fsops.write(into / LOGIN_LIMIT, b"%d" % limit)
 
     def _recorded_extent(self, manifest: Manifest) -> Extent | None:
@@ -259,7 +259,7 @@ class PointSource(Struct, frozen=True):
         return saved
 
     @contextmanager
-    def _opened(self) -> Iterator[tuple[Repository, Manifest]]:
+    def _opened(self) -> Iterator[tuple[Repository, OpenedPoint]]:
         point, spec, saved = self.context.part.source, self.bundle.declaration.backup, self._backup_set()
         assert spec is not None
         identity = self.bundle.declaration.assignments[self._owner].as_
@@ -269,7 +269,7 @@ class PointSource(Struct, frozen=True):
         try:
             storage = node_storage(self.context.root, spec, secrets[spec.credential].value)
             repository = repository_of(storage, identity, point.generation, secrets[password].value)
-            yield repository, self._manifest(repository)
+            yield repository, self._open_point(repository)
         except StoppedError as error:
             raise NoSpaceError(str(error)) from None
         except BackupError as error:
@@ -277,15 +277,15 @@ class PointSource(Struct, frozen=True):
             why = without_secrets(str(error), self.bundle)
             raise kind(f"cannot read the restore point {point.location}: {why}") from None
 
-    def _manifest(self, repository: Repository) -> Manifest:
-        """Return the point's manifest, which is downloaded once for all parts."""
-        root, file = self.context.root, f"{self._parts_folder}/{MANIFEST}"
+    def _open_point(self, repository: Repository) -> OpenedPoint:
+        """Return the point, whose manifest is downloaded once for all parts."""
+        root, file = self.context.root, f"{self._parts_folder}/point.json"
         if not root.exists(file):
-            root.write(file, repository.dump(self.context.part.source.location, MANIFEST), 0o600)
-        return parse_manifest(root.read(file))
+            root.write(file, json.encode(open_point(repository, self.context.part.source.location)), 0o600)
+        return json.decode(root.read(file), type=OpenedPoint)
 
-    def _sources(self, manifest: Manifest) -> list[tuple[str, str]]:
-        return manifest.sources(self._saved_name(manifest), self.context.part.source.location)
+    def _sources(self, point: OpenedPoint) -> list[tuple[str, str]]:
+        return point.sources(self._saved_name(point.manifest))
 
     def _saved_name(self, manifest: Manifest) -> str:
         """Return the part's name in the point, because its requirement may have been renamed since."""
@@ -320,14 +320,14 @@ class PointSource(Struct, frozen=True):
                 f"with `--at {part.source.location}`"
             )
 
-    def _check_keys(self, repository: Repository, manifest: Manifest) -> None:
+    def _check_keys(self, repository: Repository, point: OpenedPoint) -> None:
         """Raise `TransferError` if the application would get a key that cannot decrypt the restored data."""
-        for name in manifest.keys:
+        for name in point.manifest.keys:
             id_ = self._backup_set().keys.get(name, f"{self._owner}.{name}")
             spec, current = self.bundle.declaration.secrets.get(id_), self.bundle.values.secrets.get(id_)
             if spec is None or current is None or spec.takes == "apply":
                 continue
-            if repository.dump(self.context.part.source.location, f"keys/{name}") != current.value.reveal():
+            if repository.dump(point.id, f"keys/{name}") != current.value.reveal():
                 if spec.assignment != self.context.transfer.assignment:  # its own data needs that value
                     raise TransferError(f"the restore point predates the key {id_}; choose a newer point")
                 raise TransferError(

@@ -8,20 +8,35 @@ import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 from msgspec import Struct, ValidationError, convert
+from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.core.model.backup import DAY, Manifest, Point, Retention
-from gitmesh.core.model.codec import DecodeError, decode_document
+from gitmesh.core.model.codec import DecodeError, decode_document, encode_document
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.snapshot_tags import short_id, tag_values
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository
+from gitmesh.host.backup.snapshot_ids import SnapshotIndex, start_time
 from gitmesh.trust.secret import Secret
 
 MANIFEST = "manifest.json"
 PART_TAG = "part"
 """The tag of the snapshots that `Point.needs` names."""
+
+
+class OpenedPoint(Struct, frozen=True):
+    """A restore point's snapshot and manifest, with the full IDs that restic needs."""
+
+    id: str
+    manifest: Manifest
+
+    def sources(self, name: str) -> list[tuple[str, str]]:
+        """Return the (snapshot, path) pairs of the requirement `name`."""
+        return self.manifest.sources(name, self.id)
 
 
 class FetchedPoint(Struct, frozen=True, kw_only=True):
@@ -43,19 +58,37 @@ def repository_of(storage: BackupStorage, identity: str, generation: int, passwo
     return Repository(storage, f"{identity}-{generation}-{digest}", password)
 
 
+def save_point(repository: Repository, point: Point, paths: Iterable[str], cwd: Path) -> Point:
+    """Save `paths` as the last snapshot of `point`, whose `files` and `needs` are full IDs.
+
+    Return the point as a listing shows it.
+    """
+    saved = repository.backup("--force", *point_tags(point), *paths, cwd=cwd)
+    return _with_short_ids(replace(point, id=saved.id))
+
+
 def point_tags(point: Point) -> list[str]:
-    """Return the restic options that describe `point`, so that a listing needs no manifests."""
-    names = ("time", "files", "size", "reason", "commit")
-    tags = ["point", *(f"{name}={getattr(point, name)}" for name in names)]
-    tags += (f"needs={each}" for each in point.needs or ())
+    """Return the restic options that describe `point`, so that a listing needs no manifests.
+
+    Full IDs have tags of their own. Releases before 0.7.0 would prune a full ID in `files` or `needs`.
+    """
+    names, short = ("time", "files", "size", "reason", "commit"), _with_short_ids(point)
+    tags = ["point", *(f"{name}={getattr(short, name)}" for name in names)]
+    tags += (f"needs={each}" for each in short.needs or ())
+    tags += (f"uses={each}" for each in (point.files, *(point.needs or ())) if each)
     if point.fallback:
         tags.append("fallback=true")
     return [f"--tag={each}" for each in tags]
 
 
+def _with_short_ids(point: Point) -> Point:
+    needs = tuple(map(short_id, point.needs or ())) or None
+    return replace(point, id=short_id(point.id), files=short_id(point.files), needs=needs)
+
+
 def list_points(repository: Repository, generation: int) -> list[Point]:
     """Return a repository's complete restore points, oldest first; none if it was never created."""
-    return _complete_points(all_snapshots(repository), generation)
+    return sorted(_complete_points(all_snapshots(repository), generation).values())
 
 
 def all_snapshots(repository: Repository) -> list[Json]:
@@ -67,26 +100,34 @@ def all_snapshots(repository: Repository) -> list[Json]:
         return []
 
 
-def _complete_points(snapshots: Sequence[Json], generation: int) -> list[Point]:
-    present, points = {"", *(each["short_id"] for each in snapshots)}, []
-    for each in snapshots:
-        if "point" in (each.get("tags") or ()):
-            with suppress(ValidationError, ValueError):
-                point = _parse_point(each, generation)
-                if present.issuperset((point.files, *(point.needs or ()))):
-                    points.append(point)
-    return sorted(points)
+def _complete_points(snapshots: Sequence[Json], generation: int) -> dict[str, Point]:
+    """Return the points that have all their snapshots, by full ID."""
+    index, points = SnapshotIndex(snapshots), {}
+    for each in filter(_is_point, snapshots):
+        with suppress(ValidationError, ValueError):
+            point = _parse_point(each, generation)
+            namesakes = list(filter(_is_point, index.matching(point.id)))
+            if all(map(index.matching, _data_ids(each))):
+                points[each["id"]] = replace(point, id=each["id"]) if len(namesakes) > 1 else point
+    return points
+
+
+def _is_point(snapshot: Json) -> bool:
+    return "point" in (snapshot.get("tags") or ())
 
 
 def _parse_point(snapshot: Json, generation: int) -> Point:
     fields = dict(tag.partition("=")[::2] for tag in snapshot["tags"])
-    fields.update(id=snapshot["short_id"], generation=generation, needs=_tagged(snapshot, "needs") or None)
+    needs = tag_values(snapshot["tags"], "needs") or None
+    fields.update(id=short_id(snapshot["id"]), generation=generation, needs=needs)
     return convert(fields, Point, strict=False)
 
 
-def _tagged(snapshot: Json, name: str) -> list[str]:
-    """Return the values of a snapshot's tags `name=VALUE`."""
-    return [tag.partition("=")[2] for tag in snapshot.get("tags") or () if tag.startswith(f"{name}=")]
+def _data_ids(snapshot: Json) -> list[str]:
+    """Return the IDs of a point's other snapshots, which are short if it is older than 0.7.0."""
+    tags = snapshot.get("tags") or ()
+    ids = tag_values(tags, "uses") or [*tag_values(tags, "files"), *tag_values(tags, "needs")]
+    return [each for each in ids if each]
 
 
 def retained_points(points: Iterable[Point], keep: Retention) -> set[Point]:
@@ -120,34 +161,77 @@ def expire_points(repository: Repository, generation: int, expired: Collection[P
 
     Snapshots after the newest point stay, because the next attempt continues from them.
     """
-    snapshots = sorted(all_snapshots(repository), key=lambda each: datetime.fromisoformat(each["time"]))
-    gone = {each.id for each in _complete_points(snapshots, generation) if each in expired}
-    while snapshots and "point" not in (snapshots[-1].get("tags") or ()):
+    snapshots = sorted(all_snapshots(repository), key=start_time)
+    gone = {id_ for id_, point in _complete_points(snapshots, generation).items() if point in expired}
+    while snapshots and not _is_point(snapshots[-1]):
         snapshots.pop()
-    data, used = set(), set[str]()
+    index, data, used = SnapshotIndex(snapshots), set(), set[str]()
     for each in snapshots:
         tags = each.get("tags") or ()
         if tags == ["files"] or PART_TAG in tags:
-            data.add(each["short_id"])
-        elif each["short_id"] not in gone:
-            used.update(_tagged(each, "files"), _tagged(each, "needs"))
+            data.add(each["id"])
+        elif each["id"] not in gone:  # an ambiguous ID keeps every snapshot that it may name
+            used.update(match["id"] for id_ in _data_ids(each) for match in index.matching(id_))
     repository.forget(gone | (data - used))
 
 
-def fetch_point(repository: Repository, point: str, folder: Path) -> FetchedPoint:
+def find_point(index: SnapshotIndex, point: str, time: int | None = None) -> Json:
+    """Return the snapshot of the point with this short or full ID and `time`. Raises `BackupError`."""
+    matches = index.matching(point)
+    if len(matches) > 1:
+        matches = list(filter(_is_point, matches))
+    if len(matches) > 1 and time is not None:
+        matches = [each for each in matches if f"time={time}" in each["tags"]]
+    if not matches:
+        raise BackupError(f"the storage has no restore point {point}", BackupCause.CORRUPT)
+    if len(matches) > 1:
+        ids = " or ".join(each["id"] for each in matches)
+        raise BackupError(f"two restore points have this ID; set the assignment's `restore.point` to {ids}")
+    return matches[0]
+
+
+def open_point(repository: Repository, point: str, time: int | None = None) -> OpenedPoint:
+    """Read the manifest of the point that `find_point` selects. Raises `BackupError`."""
+    snapshots = repository.snapshots()
+    snapshot = find_point(SnapshotIndex(snapshots), point, time)
+    manifest = parse_manifest(repository.dump(snapshot["id"], MANIFEST))
+    uses = tag_values(snapshot.get("tags") or (), "uses")
+    candidates = SnapshotIndex(each for each in snapshots if each["id"] in uses or not uses)
+    expand = partial(candidates.expand_earlier, before=start_time(snapshot))
+    return OpenedPoint(snapshot["id"], _with_converted_ids(manifest, expand))
+
+
+def encode_manifest(manifest: Manifest) -> bytes:
+    """Return `MANIFEST`. Its IDs are short, as the published recipe for recovering with restic expects."""
+    short = _with_converted_ids(manifest, lambda id_, _tag: short_id(id_))
+    return json.dumps(encode_document(short), indent=2).encode()
+
+
+def _with_converted_ids(manifest: Manifest, convert_id: Callable[[str, str], str]) -> Manifest:
+    """Replace each snapshot's ID with the result of `convert_id` for that ID and the snapshot's tag."""
+    snapshots, buckets = {}, {}
+    for name, ids in manifest.snapshots.items():
+        unmarked = (convert_id(each, "files") for each in ids[:-1])
+        live = (convert_id(each, PART_TAG) for each in ids[-1:])
+        snapshots[name] = (*unmarked, *live)
+    for name, bucket in manifest.buckets.items():
+        buckets[name] = replace(bucket, snapshot=convert_id(bucket.snapshot, PART_TAG))
+    return replace(manifest, files=convert_id(manifest.files, "files"), snapshots=snapshots, buckets=buckets)
+
+
+def fetch_point(repository: Repository, point: OpenedPoint, folder: Path) -> FetchedPoint:
     """Restore a point into the empty, private `folder` and compare it with its manifest.
 
     restic authenticates every byte that it restores. Raises `BackupError` and `OSError`.
     """
-    repository.restore(point, folder / "point")
-    manifest = parse_manifest(restored_path(folder / "point", MANIFEST).read_bytes())
-    keys = {}
+    repository.restore(point.id, folder / "point")
+    manifest, keys = point.manifest, {}
     for name in manifest.keys:
         file = restored_path(folder / "point", f"keys/{name}")
         keys[name] = Secret(file.read_bytes())
         fsops.remove(file)
     if manifest.directories:
-        for snapshot in {each for name in manifest.directories for each, _ in manifest.sources(name, point)}:
+        for snapshot in {each for name in manifest.directories for each, _ in point.sources(name)}:
             repository.restore(snapshot, folder / "files")
         found = sum(each.is_file(follow_symlinks=False) for each in walk([folder / "files"]))
         if found != manifest.file_count:

@@ -24,7 +24,9 @@ from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.snapshot_tags import short_id
 from gitmesh.host.backup.restic_process import NO_BUCKET, AbandonedError, ResticOutput, tail_of
+from gitmesh.host.backup.snapshot_ids import SnapshotIndex, start_time
 from gitmesh.trust.secret import Secret
 
 MEMORY = next(filter(os.path.isdir, ["/dev/shm"]), None)  # noqa: S108 - only passed to tempfile
@@ -107,7 +109,7 @@ class BackupStorage(Struct, frozen=True):
 
 
 class Saved(Struct, frozen=True):
-    """A new snapshot, with the number and total size of its regular files."""
+    """A new snapshot's full ID, and the number and total size of its regular files."""
 
     id: str = ""
     files: int = 0
@@ -163,7 +165,22 @@ class Repository(Struct, frozen=True):
                 return _follow_backup(output, self.storage.progress)
 
         with self._resuming() if resumes and limit == LONG_SECONDS else nullcontext():
-            return self._past_stale_locks(upload)
+            saved = self._past_stale_locks(upload)
+        return replace(saved, id=self._new_snapshot_id(saved.id))
+
+    def _new_snapshot_id(self, reported: str) -> str:
+        """Return the full ID of the snapshot that was just saved. restic 0.14 reports only its short ID."""
+        if reported != short_id(reported):
+            return reported
+        # restic caches each snapshot that it saves. A listing would lengthen every pause and upload.
+        cache = self.storage.cache
+        cached = list(cache.glob(f"*/snapshots/{reported[:2]}/{reported}*")) if cache else []
+        if len(cached) == 1:
+            return cached[0].name
+        found = SnapshotIndex(self.snapshots()).expand(reported, lambda each: start_time(each) <= time.time())
+        if found == reported:
+            raise BackupError(f"the storage does not list the new snapshot {reported}", BackupCause.CORRUPT)
+        return found
 
     def snapshots(self) -> list[Json]:
         """Return the output of `restic snapshots --json`."""
@@ -393,9 +410,7 @@ def _follow_backup(output: IO[bytes], progress: ProgressCallback) -> Saved:
     if summary is None:
         raise BackupError("restic backup ended without a snapshot", BackupCause.INTERRUPTED)
     files = sum(summary[f"files_{each}"] for each in ("new", "changed", "unmodified"))
-    return Saved(
-        summary["snapshot_id"][:8], files, summary["total_bytes_processed"], summary["files_unmodified"]
-    )
+    return Saved(summary["snapshot_id"], files, summary["total_bytes_processed"], summary["files_unmodified"])
 
 
 def _first_read_error(errors: IO[bytes], started: float) -> str | None:

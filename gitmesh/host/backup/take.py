@@ -7,7 +7,6 @@ snapshot, which holds the manifest, makes a restore point.
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, ExitStack, closing
@@ -17,11 +16,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.model.backup import DumpSpec, Manifest, PartSize, Point, SavedBucket, SavedDump
-from gitmesh.core.model.codec import encode_document
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup.directories import SourceDirectory, UnmarkedFiles
 from gitmesh.host.backup.dumps import RunningDump, inspect_source, spare_bytes, start_dump
-from gitmesh.host.backup.points import MANIFEST, point_tags
+from gitmesh.host.backup.points import MANIFEST, encode_manifest, save_point
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
 from gitmesh.host.backup.state import KEY_SPOOL, SCRATCH
 from gitmesh.host.node.data_lock import dump_lock
@@ -215,7 +213,7 @@ def _save_manifest(root: RootDir, repository: Repository, request: PointRequest)
     if not request.extended:
         manifest = replace(manifest, parts=())
     root.make_directory(f"{spool}/keys", 0o700)
-    root.write(f"{spool}/{MANIFEST}", json.dumps(encode_document(manifest), indent=2).encode())
+    root.write(f"{spool}/{MANIFEST}", encode_manifest(manifest))
     for name, key in request.keys.items():
         root.write(f"{spool}/keys/{name}", key.reveal(), 0o600)
     paths, needs = [], set()
@@ -232,5 +230,4 @@ def _save_manifest(root: RootDir, repository: Repository, request: PointRequest)
         needs=tuple(sorted(needs - {manifest.files})) or None,
         fallback=manifest.fallback or None,
     )
-    saved = repository.backup("--force", *point_tags(point), MANIFEST, "keys", *paths, cwd=root.path / spool)
-    return replace(point, id=saved.id)
+    return save_point(repository, point, (MANIFEST, "keys", *paths), root.path / spool)

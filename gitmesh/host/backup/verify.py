@@ -16,7 +16,7 @@ from gitmesh.core.model.backup import Point, SavedBucket, SavedDump
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
 from gitmesh.host.backup.batches import measure
 from gitmesh.host.backup.dumps import helper_container, remove_helper_containers, spare_bytes
-from gitmesh.host.backup.points import MANIFEST, fetch_point, parse_manifest, restored_path
+from gitmesh.host.backup.points import OpenedPoint, fetch_point, open_point, restored_path
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, literal_pattern
 from gitmesh.host.data.drivers.backup_file import dumped_database, open_backup
 from gitmesh.host.data.drivers.base import TransferError
@@ -67,18 +67,19 @@ def verify_point(
     only on nodes with containers, which pass `fetch_image`. Raises `BackupError`, `ContainerError` and
     `OSError`.
     """
-    manifest = parse_manifest(repository.dump(point.id, f"/{MANIFEST}"))
+    opened = open_point(repository, point.id, point.time)
+    manifest = opened.manifest
     recorded = {each.name: each.size for each in manifest.parts}
     dump_sizes = {}
     for name in manifest.databases:
-        dump_sizes[name] = recorded.get(name) or measure(repository, manifest.sources(name, point.id)).size
+        dump_sizes[name] = recorded.get(name) or measure(repository, opened.sources(name)).size
     cost, files = point.size - sum(dump_sizes.values()), manifest.file_count
     # Allow each file a partly used block and a directory of its own.
     has_room = spare_bytes(scratch) > point.size + files * 8192 and has_free_space(scratch, 0, 2 * files)
     restored = has_room and cost <= budget // 2
     cursor = check_subset([repository, *others], budget - cost if restored else budget, cursor)
 
-    fetched = _check_files(repository, point, scratch) if restored else {}
+    fetched = _check_files(repository, opened, scratch) if restored else {}
     need_trust = []
     for name, dump in manifest.databases.items():
         copies = _LOADED_SIZE_FACTOR if name in fetched else _LOADED_SIZE_FACTOR + 1
@@ -86,7 +87,7 @@ def verify_point(
             restored = False
             continue
         if name not in fetched:
-            repository.restore(point.id, scratch / "point", f"--include={literal_pattern(dump.path)}")
+            repository.restore(opened.id, scratch / "point", f"--include={literal_pattern(dump.path)}")
         file = restored_path(scratch / "point", dump.path)
         fetch_image(dump.image)
         if _check_dump(dump, file, scratch / f"server-{name}"):
@@ -133,9 +134,9 @@ def next_subset(cursor: int, size: int, budget: int) -> tuple[int, int, int]:
     return remainder + 1, parts, (start + width) % _MAX_SUBSETS
 
 
-def _check_files(repository: Repository, point: Point, scratch: Path) -> Mapping[str, Path]:
+def _check_files(repository: Repository, point: OpenedPoint, scratch: Path) -> Mapping[str, Path]:
     """Restore a point, check its directories and buckets, free their space, and return the dumps."""
-    fetched = fetch_point(repository, point.id, scratch)
+    fetched = fetch_point(repository, point, scratch)
     with fsops.RootDir(scratch) as root:
         root.remove_tree("files")
         for bucket in fetched.manifest.buckets.values():

@@ -40,7 +40,7 @@ from gitmesh.host.backup.wal_state import (
     target_folder,
     upload_lock,
 )
-from gitmesh.host.backup.wal_store import expire_logs, list_whole_logs
+from gitmesh.host.backup.wal_store import expire_logs, list_logs, list_whole_logs
 from gitmesh.host.fill.redact import redact_lines
 from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.host.node.home import BACKUPS
@@ -80,7 +80,7 @@ class Uploader:
                 progress.unsaved_since = 0
                 return None
             self._is_saved = progress.last is not None and progress.last.end == position.end
-            if progress.listed_for != position.run:
+            if progress.listed_for != _listing_mark(position):
                 self._resume(position)
             if progress.last is None:
                 return None
@@ -91,25 +91,38 @@ class Uploader:
                 self._mark_idle(position, progress.last.base)
         return progress.last
 
+    def try_upload(self, *, force: bool = False) -> LogSnapshot | None:
+        """Upload for a base, which may be the only cure for a failure. Then return None and keep the error.
+
+        Raises `BackupError` if the server is down.
+        """
+        try:
+            return self.upload(force=force)
+        except BackupError as error:
+            if error.cause is BackupCause.PENDING:
+                raise
+            return None
+
     def start_history(self, base: LogBase, run: str, before: LogSnapshot | None) -> None:
         """Save the first log snapshot of `base`. Raises `BackupError`.
 
-        The base began during the server's `run`, when `before` was the current history.
+        The base began during the server's `run`, when `before` was the current history, if that was known.
         """
         # The old history must reach the new one's first second, or a gap would show between them.
         time.sleep(min(1, max(0, base.time - time.time())))
-        last = self.upload(force=True)
+        last = self.try_upload(force=True)
+        if self.progress.cause:  # a passing failure must not cost a gap
+            last = self.try_upload(force=True)
         with self._recording():
             position = self._examine()
             if position is None or position.run != run:
                 raise BackupError("the server restarted during the base", BackupCause.INTERRUPTED)
             position = replace(position, time=max(position.time, base.time))
-            if last and before:
-                self._continue(
-                    position, replace(last, base=base, earlier=last.earlier[len(before.earlier) :])
-                )
+            if last:
+                outdated = len(before.earlier) if before else 0
+                self._continue(position, replace(last, base=base, earlier=last.earlier[outdated:]))
             else:
-                self._save(position, base, base.segment_start(base.start), (), parent=None)
+                self._start_over(position, base)
             self.progress.gap = ""
 
     def prune(self, now: int, keep: int) -> list[LogSnapshot]:
@@ -190,10 +203,7 @@ class Uploader:
         progress = self.progress
         if not self._is_saved:
             self._note_unsaved()
-        snapshots = list_whole_logs(self.target.repository(self.root), progress.last)
-        newest = select_history(snapshots)
-        progress.spans = tuple(restorable_spans(snapshots, self.target.generation))
-        progress.sequence = max(progress.sequence, newest.sequence if newest else 0)
+        newest = self._record_listing(list_whole_logs(self.target.repository(self.root), progress.last))
         if newest:
             gap = self._find_gap(position, newest)
         else:
@@ -202,11 +212,19 @@ class Uploader:
             if position.system == progress.last.base.system:  # a major upgrade ends the log as planned
                 progress.broken, progress.broken_by = int(time.time()), gap
             self.root.write(f"{BACKUPS}/log-ended", b"%d" % position.time)  # the next pull is a full one
-        progress.last, progress.gap, progress.listed_for = None if gap else newest, gap, position.run
+        progress.last, progress.gap = None if gap else newest, gap
+        progress.listed_for = _listing_mark(position)
         if gap and not progress.is_stopped:
             self._note_unsaved()
         elif progress.last is None:
             progress.unsaved_since = 0
+
+    def _record_listing(self, snapshots: list[LogSnapshot]) -> LogSnapshot | None:
+        """Adopt the repository's spans and sequence number, and return its newest snapshot."""
+        newest = select_history(snapshots)
+        self.progress.spans = tuple(restorable_spans(snapshots, self.target.generation))
+        self.progress.sequence = max(self.progress.sequence, newest.sequence if newest else 0)
+        return newest
 
     def _find_gap(self, position: LogPosition, last: LogSnapshot) -> str:
         """Return why the server's log does not continue `last`, or an empty string."""
@@ -229,7 +247,17 @@ class Uploader:
 
     def _continue(self, position: LogPosition, last: LogSnapshot) -> None:
         earlier = last.batches if last.is_full else last.earlier
-        self._save(position, last.base, last.next_start, earlier, parent=last.id)
+        parent = None if self.progress.cause else last.id  # it only saves time, and may be the cause
+        self._save(position, last.base, last.next_start, earlier, parent)
+
+    def _start_over(self, position: LogPosition, base: LogBase) -> None:
+        """Save a history that needs nothing from the last one."""
+        progress, abandoned = self.progress, self.progress.last
+        if progress.cause:  # the failed upload may have left a snapshot, or not have listed the others
+            self._record_listing(list_logs(self.target.repository(self.root)))
+        self._save(position, base, base.segment_start(base.start), (), parent=None)
+        if abandoned:
+            progress.broken, progress.broken_by = int(time.time()), progress.error
 
     def _save(
         self, position: LogPosition, base: LogBase, start: int, earlier: tuple[str, ...], parent: str | None
@@ -266,7 +294,7 @@ class Uploader:
             raise BackupError("the server discarded its log during the upload")
         progress.last, progress.sequence = replace(snapshot, id=saved.id), snapshot.sequence
         progress.spans = with_history(progress.spans, snapshot, self.target.generation)
-        progress.listed_for = position.run
+        progress.listed_for = _listing_mark(position)
         is_behind = not progress.is_stopped and time.time() - position.time > UPLOAD_SECONDS
         progress.unsaved_since = position.time if is_behind else 0
         if snapshot.is_full:
@@ -301,6 +329,15 @@ class Uploader:
         is_settled = max(stamps.values()) < (self.progress.checked - _SETTLED_SECONDS) * 10**9
         if position.is_flushed and is_settled:
             self.root.write(self._idle_file, idle_record(stamps, int(time.time())), 0o600)
+
+
+def _listing_mark(position: LogPosition) -> str:
+    """Return the value of `listed_for`.
+
+    It differs from that of 0.6.0, whose base may still be running after an upgrade. Each release therefore
+    lists the repository instead of using the other's IDs.
+    """
+    return f"{position.run} with full IDs"
 
 
 def _has_segments(position: LogPosition, base: LogBase, start: int) -> bool:

@@ -48,10 +48,11 @@ def take_base(root: RootDir, identity: str, progress: ProgressCallback = lambda 
 
 def _take_base(root: RootDir, identity: str, progress: ProgressCallback) -> None:
     with uploader_of(root, identity) as uploader:
-        before, target, location = uploader.upload(), uploader.target, uploader.progress.location
+        before, target, location = uploader.try_upload(), uploader.target, uploader.progress.location
         with wal_server.admin_session(target.backend) as session:
             first = wal_server.running_position(session, target)
-            if before is None:
+            # After a failed upload, the slot may still have the log that continues the history.
+            if wal_server.slot_start(session) is None or not (before or uploader.progress.cause):
                 wal_server.renew_slot(session, first)
             names = (*_REPLAY_SETTINGS, "port", "unix_socket_directories")
             settings = {name: session.one("SELECT current_setting(:name)", name=name) for name in names}

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from gitmesh.host.backup import checkpoints
 from gitmesh.host.backup.directories import SourceDirectory
-from gitmesh.host.backup.points import expire_points, fetch_point, list_points
+from gitmesh.host.backup.points import expire_points, fetch_point, list_points, open_point
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, Saved
 from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.backup.storage_servers import rest_storage
@@ -73,7 +73,9 @@ def test_an_interrupted_first_backup_continues(
     assert [each for each in files_read(snapshots[:-1]) if each] == [3, 2, 2, 2]
     expire_points(store, 1, ())
     assert {each["short_id"] for each in store.snapshots()} == {point.id, point.files, *(point.needs or ())}
-    assert contents(fetch_point(store, point.id, tmp_path / "out").directories["data"]) == contents(data)
+    assert contents(
+        fetch_point(store, open_point(store, point.id), tmp_path / "out").directories["data"]
+    ) == contents(data)
 
 
 @pytest.mark.parametrize("append_only", [True])

@@ -15,7 +15,7 @@ import pytest
 from gitmesh.core.model.backup import DAY, WHOLE, PartSize, Point, Retention
 from gitmesh.core.model.request_log import REQUEST_LOG_FOLDER
 from gitmesh.host.backup.directories import SourceDirectory, UnmarkedFiles
-from gitmesh.host.backup.points import expire_points, fetch_point, list_points, retained_points
+from gitmesh.host.backup.points import expire_points, fetch_point, list_points, open_point, retained_points
 from gitmesh.host.backup.restic import BackupCause, Repository, Saved
 from gitmesh.host.node.data_lock import is_being_dumped
 from tests.host.backup.test_points import fails, repository, take  # noqa: F401 - a fixture
@@ -133,7 +133,7 @@ def test_marked_data_is_read_once_after_the_pause(
     assert len(snapshots) == (3 if is_small else 4)
     expire_points(store, 1, ())
     assert list_points(store, 1) == [point]
-    fetched = fetch_point(store, point.id, data.parent / "out")
+    fetched = fetch_point(store, open_point(store, point.id), data.parent / "out")
     assert (fetched.manifest.parts, point.fallback) == ((PartSize("data", 13, 3),), None)
     restored = fetched.directories["data"]
     assert contents(restored) == {"index": "paused", "files/media/old": "old", "files/media/new": "late"}

@@ -11,12 +11,12 @@ import pytest
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.wal import UNSAVED_SECONDS, LogState, log_identity
 from gitmesh.fsops import RootDir
-from gitmesh.host.backup import log_source, replay, wal_base
+from gitmesh.host.backup import log_source, replay, wal, wal_base
 from gitmesh.host.backup.locks import lock_now
 from gitmesh.host.backup.restic import BackupCause, BackupError
 from gitmesh.host.backup.state import BackupTask, SetState, TaskFailure, save_state
 from gitmesh.host.backup.wal_base import take_base
-from gitmesh.host.backup.wal_state import LogProgress, waiting_since
+from gitmesh.host.backup.wal_state import LogProgress, progress_folder, waiting_since
 from gitmesh.host.data.drivers.base import NotYetError
 from gitmesh.host.node.home import BACKUPS
 from gitmesh.host.pull.backups.log_backup import LogBackup
@@ -102,6 +102,17 @@ def test_a_real_base_reports_its_progress(logged, monkeypatch):  # noqa: F811 - 
     assert not waiting_since(logged.root, IDENTITY)
     take_base(logged.root, IDENTITY, Job(logged.root, logged.target, logged.repository)._follow_base)
     assert waiting_since(logged.root, IDENTITY)
+
+
+@pytest.mark.integration
+@pytest.mark.real
+def test_a_due_base_is_taken_although_the_newest_snapshot_cannot_be_checked(logged, monkeypatch):  # noqa: F811 - a fixture
+    old = logged.take_base()
+    logged.root.remove_tree(progress_folder(IDENTITY))
+    monkeypatch.setattr(wal, "list_whole_logs", Mock(side_effect=BackupError("", BackupCause.CORRUPT)))
+    Job(logged.root, logged.target, logged.repository)._take_base(NOW)
+    assert logged.snapshots()[-1] == logged.progress.last and logged.progress.last.sequence > old.sequence
+    assert not logged.tick()
 
 
 @pytest.mark.integration

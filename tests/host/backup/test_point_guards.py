@@ -1,6 +1,5 @@
 """Which snapshots count as restore points or may be deleted, and which damage a verification must find."""
 
-import json
 from contextlib import nullcontext
 from pathlib import Path
 from unittest.mock import Mock
@@ -11,40 +10,46 @@ from gitmesh.core.model.backup import Manifest, Point, SavedBucket, SavedDump
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup import verify
-from gitmesh.host.backup.points import expire_points, fetch_point, list_points, point_tags, restored_path
+from gitmesh.host.backup.points import (
+    OpenedPoint,
+    expire_points,
+    fetch_point,
+    list_points,
+    point_tags,
+    restored_path,
+)
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository
 from gitmesh.host.backup.saved_logins import find_saved_logins
 from gitmesh.host.data.drivers.base import TransferError
 from gitmesh.host.data.executor import run_local
 from gitmesh.host.data.journal import TransferJournal, begin_journal
 from gitmesh.host.node.home import BusyError
-from gitmesh.trust.document_bytes import encode_document
 from gitmesh.trust.secret import Secret
 
-OLD = Point(generation=1, time=1, id="old", files="old-files", needs=("shared", "old-part"))
-NEW = Point(generation=1, time=2, id="new", files="new-files", needs=("shared",), fallback=True)
-SNAPSHOTS = ["abandoned", "shared", "old-part", "old-files", "old", "new-files", "new", "unfinished"]
+OLD = Point(generation=1, time=1, id="old", files="old-data", needs=("shared", "old-part"))
+NEW = Point(generation=1, time=2, id="new", files="new-data", needs=("shared",), fallback=True)
+SNAPSHOTS = ["abandoned", "shared", "old-part", "old-data", "old", "new-data", "new", "unfinished"]
 
 
 def repository_with(names):
     tags = {each.id: [tag.removeprefix("--tag=") for tag in point_tags(each)] for each in (OLD, NEW)}
     tags |= {"shared": ["part"], "old-part": ["part"]}
     snapshots = [
-        {"short_id": name, "tags": tags.get(name, ["files"]), "time": f"2027-01-01T00:00:{second:02}Z"}
+        {"id": name, "tags": tags.get(name, ["files"]), "time": f"2027-01-01T00:00:{second:02}Z"}
         for second, name in enumerate(names)
     ]
     return Mock(snapshots=lambda: snapshots[::-1])
 
 
 @pytest.mark.parametrize(
-    ("lost", "listed"), [("", [OLD, NEW]), ("old-files", [NEW]), ("old-part", [NEW]), ("shared", [])]
+    ("lost", "listed"), [("", [OLD, NEW]), ("old-data", [NEW]), ("old-part", [NEW]), ("shared", [])]
 )
 def test_point_is_listed_only_with_all_of_its_snapshots(lost, listed):
     assert list_points(repository_with([each for each in SNAPSHOTS if each != lost]), 1) == listed
 
 
 @pytest.mark.parametrize(
-    ("expired", "deleted"), [([], set()), ([OLD], {"old", "old-files", "old-part"})], ids=["none", "old"]
+    ("expired", "deleted"), [([], set()), ([OLD], {"old", "old-data", "old-part"})], ids=["none", "old"]
 )
 def test_expiry_spares_what_other_points_and_the_next_attempt_need(expired, deleted):
     expire_points(repository := repository_with(SNAPSHOTS), 1, expired)
@@ -83,14 +88,13 @@ def test_incomplete_backup_fails_without_quoting_the_login(tmp_path, monkeypatch
 def test_fetched_point_must_have_every_file(tmp_path, count):
     def restore(snapshot, folder):
         (folder / "data").mkdir(parents=True)
-        name = "manifest.json" if snapshot == "point" else "data/note"
-        (folder / name).write_text(json.dumps(encode_document(manifest)))
+        (folder / "data/note").touch()
 
     manifest = Manifest(
         assignment="a@b", commit="", files="f", file_count=count, directories={"data": "/data"}
     )
     with nullcontext() if count == 1 else pytest.raises(BackupError):
-        fetch_point(Mock(restore=restore), "point", tmp_path)
+        fetch_point(Mock(restore=restore), OpenedPoint("point", manifest), tmp_path)
 
 
 @pytest.mark.parametrize("path", ["../outside", "link", "missing"])

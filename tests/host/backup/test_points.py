@@ -24,7 +24,7 @@ from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.backup import restic_process
 from gitmesh.host.backup.dumps import inspect_source, start_dump
 from gitmesh.host.backup.logins import reconcile_dump_logins
-from gitmesh.host.backup.points import expire_points, fetch_point, list_points, retained_points
+from gitmesh.host.backup.points import expire_points, fetch_point, list_points, open_point, retained_points
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository
 from gitmesh.host.backup.state import SCRATCH, next_backup
 from gitmesh.host.backup.take import PointRequest, take_point
@@ -129,7 +129,7 @@ def test_round_trip_then_wrong_credential_then_outage(serve: Any, data: Path, tm
         point = take(repository, data)
         assert list_points(repository, 1) == [point]
         assert list_points(replace(repository, name="other"), 1) == []
-        fetched = fetch_point(repository, point.id, tmp_path / "out")
+        fetched = fetch_point(repository, open_point(repository, point.id), tmp_path / "out")
         assert sorted(each.name for each in fetched.directories["data"].iterdir()) == ["file", "link", "same"]
         assert (fetched.directories["data"] / "link").read_bytes() == (data / "file").read_bytes()
         assert fetched.keys == {"key": Secret("k")}
@@ -149,7 +149,7 @@ def test_writes_through_a_memory_mapping_are_saved(
     with (data / "file").open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
         mapped.write(b"a")
         point = take(repository, data, pause=lambda: nullcontext(mapped.write(b"b")))
-    restored = fetch_point(repository, point.id, tmp_path / "out").directories["data"]
+    restored = fetch_point(repository, open_point(repository, point.id), tmp_path / "out").directories["data"]
     assert (restored / "file").read_bytes()[:2] == b"ab"
 
 

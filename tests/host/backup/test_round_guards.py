@@ -16,12 +16,11 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.core.model.backup import DumpSpec, Manifest, PartSize, Point, SavedBucket, SavedDump
-from gitmesh.core.model.codec import encode_document
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup import directories, dumps, mesh_repository, pause, restic, take, verify
 from gitmesh.host.backup.directories import SourceDirectory, UnmarkedFiles
 from gitmesh.host.backup.dumps import DatabaseFacts, RunningDump
-from gitmesh.host.backup.points import parse_manifest
+from gitmesh.host.backup.points import OpenedPoint, parse_manifest
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository, Saved
 from gitmesh.host.backup.saved_items import read_chunks
 from gitmesh.host.backup.scratch_copy import ScratchCopy
@@ -285,7 +284,8 @@ def test_a_point_counts_as_restored_only_if_every_part_was(
 ):
     dump, steps = SavedDump(engine="postgres", image="", name="shop", path="dump.sql", tables=1), []
     manifest = Manifest(assignment="", commit="", databases={"sql": dump}, parts=(PartSize("sql", 100),))
-    repository = Mock(dump=lambda *_: json.dumps(encode_document(manifest)))
+    repository = Mock()
+    monkeypatch.setattr(verify, "open_point", lambda *_: OpenedPoint("point", manifest))
     monkeypatch.setattr(verify, "spare_bytes", lambda _: spare)
     monkeypatch.setattr(verify, "check_subset", subset := Mock())
     monkeypatch.setattr(verify, "restored_path", lambda folder, path: tmp_path / path)

@@ -13,6 +13,7 @@ from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
 from gitmesh.host.backup import point_source, restore_space
 from gitmesh.host.backup.point_reader import PointReader
 from gitmesh.host.backup.point_source import PointSource
+from gitmesh.host.backup.points import OpenedPoint
 from gitmesh.host.backup.restic import BackupError
 from gitmesh.host.backup.restore_space import SpaceNeed, check_space
 from gitmesh.host.backup.saved_items import PathMissingError
@@ -103,8 +104,9 @@ def test_a_restore_waits_for_each_secret(missing):
 )
 def test_data_is_restored_only_with_a_key_that_opens_it(saved, takes, owner, is_accepted):
     reader = source(part("data"), key=Mock(takes=takes, assignment=owner))
+    point = OpenedPoint("point", replace(EMPTY, keys=("dropped", "key")))
     with expecting(not is_accepted and TransferError):
-        reader._check_keys(Mock(dump=lambda *_: saved), replace(EMPTY, keys=("dropped", "key")))
+        reader._check_keys(Mock(dump=lambda *_: saved), point)
 
 
 def test_a_copy_to_another_node_stops_at_a_saved_login(tmp_path, monkeypatch):
@@ -164,6 +166,7 @@ def test_space_is_not_checked_before_the_readers_offer():
 def test_only_the_points_own_data_can_be_extracted(tmp_path, path, listing, error):
     manifest = json.dumps(encode_document(replace(EMPTY, directories={"data": "/data"}, keys=("key",))))
     repository = Mock(dump=lambda *_: manifest, stream=Mock(return_value=nullcontext(listing)))
+    repository.snapshots.return_value = [{"id": "point", "time": "2027-01-01T00:00:00Z"}]
     reader = PointReader(repository, Point(generation=1, time=1, id="point"), tmp_path)
     with pytest.raises(error):
         reader.read(reader.normalise(path))

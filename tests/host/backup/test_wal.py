@@ -1,5 +1,7 @@
 """Saving a real server's log, through outages, crashes and replaced data directories."""
 
+import itertools
+import math
 import shutil
 import signal
 import subprocess
@@ -272,6 +274,38 @@ def test_a_snapshot_without_one_of_its_segments_is_never_continued(logged, monke
     assert not logged.tick() and restored(logged) == [1, 2]
 
 
+def test_an_unusable_parent_stops_only_one_upload(logged, monkeypatch):
+    backup = Repository.backup
+
+    def name_a_missing_parent(repository, *arguments, **options):
+        arguments = (f"--parent={'0' * 64}" if each.startswith("--parent") else each for each in arguments)
+        return backup(repository, *arguments, **options)
+
+    monkeypatch.setattr(Repository, "backup", name_a_missing_parent)
+    order(logged, 2)
+    assert logged.tick() and not logged.tick() and len(spans(logged)) == 1
+
+
+@pytest.mark.parametrize("failures", [2, math.inf], ids=["passing", "lasting"])
+def test_failed_uploads_do_not_prevent_a_base(logged, monkeypatch, failures):
+    backup, old, attempts = Repository.backup, logged.progress.last.base, itertools.count(1)
+
+    def refuse_the_old_history(repository, *arguments, **options):
+        snapshot = LogSnapshot.from_tags("", [each.removeprefix("--tag=") for each in arguments])
+        if snapshot and snapshot.base.time == old.time and next(attempts) <= failures:
+            raise BackupError("failed")
+        return backup(repository, *arguments, **options)
+
+    order(logged, 2, segments=2)
+    next_second()
+    monkeypatch.setattr(Repository, "backup", refuse_the_old_history)
+    assert logged.take_base().base != old
+    order(logged, 3)
+    assert not logged.tick() and restored(logged) == [1, 2, 3]
+    has_gap = failures == math.inf
+    assert (len(spans(logged)), bool(logged.progress.broken)) == (1 + has_gap, has_gap)
+
+
 def test_a_wrong_clock_and_a_failed_listing_lose_no_write(logged, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(time, "time", lambda real=time.time: real() + 3600)
@@ -286,7 +320,7 @@ def test_a_wrong_clock_and_a_failed_listing_lose_no_write(logged, monkeypatch):
         patch.setattr(
             Repository,
             "snapshots",
-            lambda it: [each for each in listed(it) if each["short_id"] != last.base.id],
+            lambda it: [each for each in listed(it) if each["id"] != last.base.id],
         )
         expire_logs(logged.repository, second, DAY, keeps_newest=True)
     assert expire_logs(logged.repository, second + 9 * DAY, DAY, keeps_newest=True) == [last]

@@ -187,7 +187,7 @@ class OpenedPoint(PointSource, frozen=True):
 
     @contextmanager
     def _opened(self):
-        yield self.bundle, self._manifest(self.bundle)
+        yield self.bundle, self._open_point(self.bundle)
 
 
 @pytest.mark.system

@@ -187,7 +187,9 @@ class ApplicationBackup(BackupJob):
         self.state.omitted = dict(_omissions(request))
         point = take_point(self.root, self.repository(self._generation), request)
         due = next_backup(self.spec.settings.schedule, point.time)
-        self.state.status = replace(status, points=(*status.points, point), due=due if self.scheduled else 0)
+        has_namesake = any(each.id.startswith(point.id) for each in status.points)
+        points = self._list() if has_namesake else (*status.points, point)  # a listing tells them apart
+        self.state.status = replace(status, points=points, due=due if self.scheduled else 0)
         self.state.next_pause = due if point.fallback else 0
         if upgrade and not point.fallback:
             permit_upgrade(self.state, upgrade.decode())

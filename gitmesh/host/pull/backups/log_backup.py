@@ -109,7 +109,7 @@ class LogBackup(BackupJob):
         if is_fenced(self.root.path, self.declared.as_) or self.declared.moving:
             raise BusyError("its data is being moved or restored")
         with uploader_of(self.root, self.declared.as_) as uploader:
-            uploader.upload()  # it may find a history that it can continue
+            uploader.try_upload()  # it may find a history that it can continue
             self.progress = uploader.progress
         if (due := self.backup_due()) is not None and due <= now:
             take_base(self.root, self.declared.as_, self._follow_base)

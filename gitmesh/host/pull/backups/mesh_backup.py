@@ -10,7 +10,7 @@ from gitmesh.core.model.backup import BackupStatus, Point
 from gitmesh.core.model.declaration import MESH_MODULE
 from gitmesh.host.backup import mesh_repository
 from gitmesh.host.backup.job import BackupJob
-from gitmesh.host.backup.points import expire_points, list_points, point_tags, retained_points
+from gitmesh.host.backup.points import expire_points, list_points, retained_points, save_point
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
 from gitmesh.host.backup.state import BackupTask, next_backup
 from gitmesh.host.backup.verify import check_subset
@@ -78,9 +78,9 @@ class MeshBackup(BackupJob):
         size, commit = (self._scratch / mesh_archive.BUNDLE).stat().st_size, refs.get(mesh_archive.MAIN, "")
         point = Point(generation=1, time=now, id="", size=size, reason=reason, commit=commit)
         files = (mesh_archive.BUNDLE, mesh_archive.MANIFEST)
-        saved = repository.backup("--force", *point_tags(point), *files, cwd=self._scratch)
+        saved = save_point(repository, point, files, self._scratch)
         status, due = self.state.status, next_backup(self.spec.settings.schedule, now)
-        self.state.status = replace(status, points=(*status.points, replace(point, id=saved.id)), due=due)
+        self.state.status = replace(status, points=(*status.points, saved), due=due)
         self.root.write(_SAVED, self._content)
 
     def _verify(self, repository: Repository, now: int) -> None:
