@@ -183,7 +183,8 @@ class Reviewer(Struct, frozen=True):
         ):
             raise UnsignableError(
                 f"main was rewritten and does not descend from the approved commit {base.commit[:12]}; "
-                "merge that commit from a clone that has it, or approve main as it is",
+                "if that was an accident, merge that commit from a clone that has it, or else approve main "
+                "as it is",
                 "gitmesh approve --anew --key FILE",
             )
 

@@ -95,7 +95,7 @@ def restore_root_command(path: str, deployed_on: str | None) -> str:
     return f"git checkout $(git rev-list -1 HEAD -- {path})^ -- {path}"
 
 
-def missing_root_refusal(message: str, path: str, deployed_on: str | None = None) -> Refusal:
+def missing_root_refusal(message: str, path: str, deployed_on: str | None) -> Refusal:
     """Return the refusal for a trust root that was removed from main."""
     answer = Fix(f"restore the file: {restore_root_command(path, deployed_on)}")
     return Refusal(Code.ROOT_BAD, path, message, At(path), answers=(answer,))

@@ -27,7 +27,15 @@ from gitmesh.repo.git.history import blob_ids_at, files_at, first_parents, remov
 from gitmesh.repo.git.lazy_files import filter_files
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.objects import tree_of
-from gitmesh.repo.git.transport import Access, DamagedRepoError, RepoError, rebuild, without_credentials
+from gitmesh.repo.git.origin_branches import describe_missing_main
+from gitmesh.repo.git.transport import (
+    Access,
+    DamagedRepoError,
+    RepoError,
+    rebuild,
+    remote_refs,
+    without_credentials,
+)
 from gitmesh.repo.git.tree import Tree
 from gitmesh.repo.load.commit import load_or_refuse
 from gitmesh.trust import canonical
@@ -227,6 +235,12 @@ class Origin(Struct, frozen=True):
             rebuild(self.cache)
             return work()
 
+    def _missing_main_error(self) -> RepoError:
+        shown = without_credentials(self.url)
+        if branches := remote_refs(self.url, ["refs/heads/*"], access=self.access):
+            return RepoError(describe_missing_main(shown, branches))
+        return RepoError(f"{shown} has no branch main", "git push origin main")
+
     def fetch_state(self, *, readers: bool = True) -> RemoteState:
         """Fetch and load main and verify the current deploy. `readers` also fetches node and shard refs.
 
@@ -235,15 +249,23 @@ class Origin(Struct, frozen=True):
         """
         commit = fetch_main(self.cache, self.url, self.access)
         if commit is None:
-            raise RepoError(f"{without_credentials(self.url)} has no branch main", "git push origin main")
+            raise self._missing_main_error()
         tree = open_cached_tree(self.cache, commit)
         mesh, refused = load_or_refuse(tree.files, unread=tree.refusals)
         refs = fetch_deploy_refs(self.cache, self.url, branch_refs(mesh), self.access, readers=readers)
         roots, root_error = self._select_roots(commit, tree.files, refs.files)
-        if root_error and all(each.code is not Code.ROOT_BAD for each in refused):
+        # Without mesh.yaml, the whole mesh was moved or removed, which restoring one file would not repair.
+        if (
+            root_error
+            and "mesh.yaml" in tree.files
+            and all(each.code is not Code.ROOT_BAD for each in refused)
+        ):
             # The required .sops.yaml recipients derive from the roots, so that refusal is only a symptom.
             refused = [each for each in refused if each.code is not Code.SOPS_RULES]
-            refused.append(missing_root_refusal(root_error, first_missing_root(tree.files)[1]))
+            path = first_missing_root(tree.files)[1]
+            refused.append(
+                missing_root_refusal(root_error, path, mesh.branch if path in refs.files else None)
+            )
         trusted, counters = newest_root(roots), self._load_counters()
         against = Counters(root_version=1) if self.restored else counters
         if self.restored and was_mesh_recreated(refs.files, roots):

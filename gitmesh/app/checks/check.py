@@ -62,7 +62,7 @@ def open_to_check(repo: Path | None, revision: str | None, *, staged: bool) -> C
     checkout = open_mesh(repo, revision, staged=staged, quiet=True)
     if revision is None and not staged and not checkout.refused:
         checkout = checkout.fetched("; origin could not be fetched")
-    warn_about_layout(checkout.folder)
+    warn_about_layout(checkout.folder, origin_lacks_main=checkout.origin_lacks_main)
     if revision is not None:
         return checkout
     try:

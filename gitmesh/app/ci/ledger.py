@@ -55,7 +55,9 @@ class MergedChange(Struct, kw_only=True):
     def revert_command(self) -> str:
         if self.is_series:
             return f"git revert {self.base[:12]}..{self.commit[:12]}"
-        return f"git revert {'-m 1 ' * self.is_merge_commit}{self.commit[:12]}"
+        # Reverting a shallow clone's oldest commit would delete every file. As a range, it fails instead.
+        options = "-m 1 --max-count=1 " * self.is_merge_commit
+        return f"git revert {options}{self.commit[:12]}~..{self.commit[:12]}"
 
 
 class _EarlierStatus(Struct):

@@ -17,6 +17,7 @@ from gitmesh.app.errors import CommandError, install_command
 from gitmesh.app.nodes.install import VENV
 from gitmesh.app.remote.access import in_a_clone, ssh_settings
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.clone_layout import LAYOUT_GUIDE, subfolder_problem
 from gitmesh.app.workspace.local_git import clone_origin_url
 from gitmesh.app.workspace.origin import operator_access
 from gitmesh.assess.hint import git_node, new_address_command
@@ -31,6 +32,7 @@ from gitmesh.host.doctor.examine import (
 )
 from gitmesh.host.doctor.node_checks import describe_build
 from gitmesh.host.node.programs import has_systemd
+from gitmesh.repo.git.origin_branches import LOCAL_MAIN, describe_missing_main
 from gitmesh.repo.git.transport import RepoError, ResourceLimits, remote_refs, without_credentials
 
 _OLDEST_GIT = (2, 32)
@@ -132,7 +134,10 @@ def _check_clone(_: DoctorContext) -> Iterator[Finding]:
     else:
         yield ok("clone", f"the mesh {checkout.mesh.name} resolves")
     yield from _check_mesh_keys(Path.home() / ".gitmesh" / checkout.mesh.name)
-    yield _origin_finding(checkout)
+    if problem := subfolder_problem(checkout.folder):
+        yield warning_finding("layout", problem, LAYOUT_GUIDE)
+    else:
+        yield _origin_finding(checkout)
 
 
 def _check_mesh_keys(folder: Path) -> Iterator[Finding]:
@@ -154,13 +159,15 @@ def _origin_finding(checkout: Checkout) -> Finding:
     if url is None:
         return warning_finding("origin", "the clone has no remote `origin`", "git remote add origin URL")
     try:
-        remote_refs(
-            url, ["refs/heads/main"], ResourceLimits(seconds=20), operator_access(checkout.folder, None)
+        branches = remote_refs(
+            url, ["refs/heads/*"], ResourceLimits(seconds=20), operator_access(checkout.folder, None)
         )
     except RepoError as error:
         node = git_node(checkout.mesh)
         moved = f"; if the address of {node} has changed: {new_address_command(node)}" if node else ""
         return problem_finding("origin", error.message + moved, error.command or "git ls-remote origin")
+    if branches and LOCAL_MAIN not in branches:
+        return warning_finding("layout", describe_missing_main("origin", branches), LAYOUT_GUIDE)
     return ok("origin", f"{without_credentials(url)} is reachable")
 
 

@@ -17,7 +17,7 @@ from gitmesh.app.log import warn
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
-from gitmesh.repo.git.approved_commit import approved_commit, fetch_deployed
+from gitmesh.repo.git.approved_commit import FetchOutcome, approved_commit, fetch_deployed
 from gitmesh.repo.git.last_record import last_record
 from gitmesh.repo.git.run import query_git
 from gitmesh.repo.git.tree import open_staged, open_tree, open_working_tree, unmerged_files
@@ -56,6 +56,8 @@ class Checkout(Struct, frozen=True, dict=True):
     """If `files` are merged with main, the branch's own versions of the files that main changed."""
     fetch_failed: bool = False
     """Whether `fetched` could not reach origin, so that `record` may be outdated."""
+    origin_lacks_main: bool = False
+    """Whether `fetched` failed because origin's main was renamed or deleted."""
     cache: Cache = field(default_factory=Cache)
     may_lack_record: bool = False
     """Whether origin may have a record that this clone has never fetched."""
@@ -93,9 +95,10 @@ class Checkout(Struct, frozen=True, dict=True):
         folder, mesh = self.folder, self.mesh
         if "mesh.yaml" in mesh.broken or not _has_origin(folder):
             return self
-        if not fetch_deployed(folder, mesh.branch):
+        if (outcome := fetch_deployed(folder, mesh.branch)) is not FetchOutcome.DONE:
             known = self._with_newest_known() if failure_note else self
-            return replace(known, where=known.where + failure_note, fetch_failed=True)
+            where, lacks_main = known.where + failure_note, outcome is FetchOutcome.NO_MAIN
+            return replace(known, where=where, fetch_failed=True, origin_lacks_main=lacks_main)
         record, where = last_record(folder, mesh.branch, mesh.id)
         return replace(self, record=record, where=where, may_lack_record=False, deployed_in=None)
 
@@ -312,8 +315,8 @@ def find_mesh_folder(repo: Path | None, revision: str | None) -> Path:
                 fix = shlex.join(("mv", str(other), str(folder / "mesh.yaml")))
                 raise CommandError(f"{other} must be named mesh.yaml", fix)
         if (folder / "approval.json").is_file():
-            raise CommandError(
-                "this is the deploy branch, which only `gitmesh deploy` writes", "git switch main"
-            )
+            from gitmesh.app.workspace.git_advice import not_on_main_error  # imported late: it is rare
+
+            raise not_on_main_error(folder, "this is the deploy branch, which only `gitmesh deploy` writes")
     above = f" or its parent directories\n{_FIRST_STEPS}" if repo is None else ""
     raise MeshNotFoundError(f"no mesh.yaml in {folders[0].resolve()}{above}", "gitmesh check --repo FOLDER")

@@ -13,20 +13,24 @@ from gitmesh.repo.git.origin_branches import describe_missing_main
 from gitmesh.repo.git.ref_files import stored_commit
 from gitmesh.text.safe import safe
 
+LAYOUT_GUIDE = "gitmesh help repository"
 _ORIGIN = "refs/remotes/origin/"
 
 
-def warn_about_layout(folder: Path) -> None:
+def warn_about_layout(folder: Path, *, origin_lacks_main: bool = False) -> None:
     """Log a warning if the mesh at `folder` cannot be deployed from its repository."""
-    if problem := layout_problem(folder):
+    if problem := layout_problem(folder, origin_lacks_main=origin_lacks_main):
         warn(safe(f"warning: {problem}"))
 
 
-def layout_problem(folder: Path) -> str | None:
-    """Return why the mesh cannot be deployed from its repository, without contacting origin."""
+def layout_problem(folder: Path, *, origin_lacks_main: bool = False) -> str | None:
+    """Return why the mesh cannot be deployed from its repository, without contacting origin.
+
+    A caller that has asked origin passes `origin_lacks_main`, because the clone may still list that branch.
+    """
     if problem := subfolder_problem(folder):
         return problem
-    return describe_missing_main("origin", ()) if _has_lost_main(folder) else None
+    return describe_missing_main("origin", ()) if origin_lacks_main or _has_lost_main(folder) else None
 
 
 def subfolder_problem(folder: Path) -> str | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Sequence
+from enum import Enum, auto
 from functools import lru_cache
 from pathlib import Path
 
@@ -35,8 +36,15 @@ class PastApproval(Struct, frozen=True):
     """The paths of the changed parts of declarations, which list a provider's consumers on other nodes."""
 
 
-def fetch_deployed(clone: Path, branch: str) -> bool:
-    """Fetch main and the deploy branch with the user's git config, and return whether that worked.
+class FetchOutcome(Enum):
+    DONE = auto()
+    FAILED = auto()
+    NO_MAIN = auto()
+    """Origin has deployments, but no main."""
+
+
+def fetch_deployed(clone: Path, branch: str) -> FetchOutcome:
+    """Fetch main and the deploy branch with the user's git config.
 
     The fetch is not forced: after origin is restored from a backup, a clone may have the only newer copy.
     """
@@ -51,7 +59,10 @@ def fetch_deployed(clone: Path, branch: str) -> bool:
     seconds = FETCH_SECONDS + origin_connect_seconds(clone)
     done = run_detached(command, environment(None) | ssh | origin_login(clone) | unasked, seconds)
     # The branch does not exist before the first deployment.
-    return done.returncode == 0 or f"couldn't find remote ref refs/heads/{branch}\n" in done.stderr
+    if done.returncode == 0 or f"couldn't find remote ref refs/heads/{branch}\n" in done.stderr:
+        return FetchOutcome.DONE
+    lacks_main = "couldn't find remote ref refs/heads/main\n" in done.stderr
+    return FetchOutcome.NO_MAIN if lacks_main else FetchOutcome.FAILED
 
 
 def approved_commit(repo: Path, branch: str) -> str | None:

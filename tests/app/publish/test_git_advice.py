@@ -9,6 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from gitmesh.cli.main import cli
+from gitmesh.repo.git.run import RepoError
 from tests.app.publish import git_states as states
 from tests.app.publish.commands import ASSIGNMENT
 from tests.app.publish.conditions import protect_main
@@ -150,3 +151,31 @@ def test_no_fix_restores_a_file_that_a_rewrite_removed(attempt, gitmesh):
     git(world.mesh, "push", "-qf")
     (refusal,) = json.loads(gitmesh(world.mesh, "check --format=json").stdout)["refusals"]
     assert not [each for each in refusal["answers"] if "git restore" in (each.get("command") or "")]
+
+
+def test_the_controller_does_not_bring_back_a_renamed_main(attempt):
+    states.renamed(attempt.world)
+    with pytest.raises(RepoError) as raised:
+        attempt.world.deploy()
+    assert raised.value.command is None and "master" in raised.value.message
+
+
+def test_the_controller_does_not_copy_a_moved_mesh_back(attempt):
+    states.subfolder(attempt.world)
+    fixes = [fix for each in attempt.world.deploy().refusals for fix in each.answers]
+    assert fixes and not [each for each in fixes if "git " in f"{each.text} {each.command}"]
+
+
+@pytest.mark.parametrize("state", [states.ordinary, *states.PARTIAL], ids=lambda each: each.__name__)
+def test_a_deployed_trust_root_is_restored_without_history(attempt, gitmesh, state):
+    world, path = attempt.world, "trust/2.root.json"
+    assert (
+        gitmesh(world.mesh, f"trust renew --key {world.root('delphi')}/etc/gitmesh/root.key").exit_code == 0
+    )
+    world.commit_push()
+    assert not world.deploy().refusals
+    git(world.mesh, "rm", "-q", path)
+    world.commit_push()
+    (fix,) = [fix for each in world.deploy().refusals for fix in each.answers]
+    assert follow(folder := state(world), fix.text)
+    assert (folder / path).read_bytes() == world.deployed()[path]

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 import pytest
 
+from gitmesh.app.ci.ledger import MergedChange
 from gitmesh.app.forge_setup.mesh_files import cancel_hint
 from tests.app.publish import git_states as states
 from tests.app.publish.git_commands import suggested_commands
@@ -209,8 +210,8 @@ MOVES_HISTORY = {
     "git revert --no-edit {}~..{}": Advice("HEAD HEAD", COMMIT, files="app/forge_setup/mesh_files.py"),
     "git revert COMMIT": Advice("HEAD", COMMIT, files="hooks/pre-receive"),
     "git revert {}..{}": Advice("HEAD~ HEAD", COMMIT, files="app/ci/ledger.py"),
-    "git revert {}{}": Advice("+ HEAD", COMMIT, files="app/ci/ledger.py"),
-    "git switch main": Advice(states=WITH_MAIN, files=f"{ADVISER} app/workspace/checkout.py"),
+    "git revert {}{}~..{}": Advice("+ HEAD HEAD", COMMIT, files="app/ci/ledger.py"),
+    "git switch main": Advice(states=WITH_MAIN, files=ADVISER),
 }
 NOT_RUN = {
     # Names in a sentence, or patterns.
@@ -263,3 +264,15 @@ def test_cancelling_a_move_never_empties_a_shallow_clone(tmp_path):
     states.shallow(team)
     shell(team.mesh, f"! ( {cancel_hint(team.clone).rpartition(': ')[2]} )")
     assert (team.mesh / "mesh.yaml").exists()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("is_merge", [False, True])
+def test_a_comments_revert_never_empties_a_shallow_clone(tmp_path, is_merge):
+    team = Team.create(tmp_path)
+    shell(team.mesh, f"git switch -qc topic; {COMMIT}; git switch -q main")
+    shell(team.mesh, f"git merge -q {'--no-ff' * is_merge} topic; git push -q")
+    base, commit = git(team.mesh, "rev-parse", "HEAD~", "HEAD").split()
+    revert = MergedChange(base=base, commit=commit, since=0, is_merge_commit=is_merge).revert_command
+    shell(states.shallow(team), f"! {revert}; git fetch -q --unshallow; {revert}")
+    assert not git(team.mesh, "diff", base, "HEAD")

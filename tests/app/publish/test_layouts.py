@@ -1,4 +1,4 @@
-"""`check` and every editing command name an unsupported layout before they write anything."""
+"""`check`, `doctor` and every editing command name an unsupported layout before they write anything."""
 
 import json
 import shlex
@@ -8,7 +8,9 @@ from unittest.mock import Mock
 import pytest
 from click.testing import CliRunner
 
+from gitmesh.app.doctor import workstation
 from gitmesh.cli.main import cli
+from gitmesh.host.doctor.examine import Verdict
 from tests.app.publish import git_states as states
 from tests.app.publish.command_lines import KEY, OWN_DRY_RUN, PLANNED, PLANNED_WITH_A_PAST
 from tests.cli.mesh_setup import file_contents, gitmesh
@@ -79,14 +81,18 @@ def test_an_edit_still_works_and_suggests_no_commit(attempt, state):
 
 
 @pytest.mark.parametrize("state", [*states.UNSUPPORTED, *states.PARTIAL, states.rewritten], ids=by_name)
-def test_check_names_only_real_limits(attempt, monkeypatch, state):
+def test_check_and_doctor_name_only_real_limits(attempt, monkeypatch, state):
     monkeypatch.chdir(state(attempt.world))
     is_unsupported = state in states.UNSUPPORTED
     for options in (["--staged"], ["--revision=HEAD"], []):
         done = gitmesh("check", "--format=json", *options)
         assert done.exit_code == 0 and json.loads(done.stdout)
-        is_known = state is not states.renamed  # that clone still lists main
+        is_known = not options or state is not states.renamed  # only a plain check fetches
         assert names_limit(done.stderr) == (is_unsupported and is_known), options
+    findings = [each for each in workstation._check_clone(Mock()) if each.verdict is not Verdict.OK]
+    assert [(each.subject, each.verdict) for each in findings] == [
+        ("layout", Verdict.DOUBTFUL)
+    ] * is_unsupported
 
 
 def test_check_names_no_limit_in_a_plain_folder_a_new_clone_or_a_hook(attempt):
