@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any, ClassVar, Self
 from urllib.parse import quote
@@ -10,6 +11,7 @@ from gitmesh.forge.base import Forge, ForgePlan, describe_ci, describe_protectio
 from gitmesh.forge.client import ForgeError, ForgeProblem
 
 _RULES = "/branch_protections"
+_POST_PATH = re.compile(r"^/statuses/|^/issues/.*comments")
 
 
 class Gitea(Forge):
@@ -84,11 +86,20 @@ class Gitea(Forge):
         return list(self.read(f"/issues/{number}/comments"))  # not paginated
 
     def call(self, method: str, path: str, body: Mapping[str, object] | None = None) -> Any:
+        """Treat a post that fails twice with 500 as rejected.
+
+        The server answers 500 if its database is busy, but also for text that it cannot store, such as emoji
+        in MySQL's `utf8`.
+        """
         try:
             return super().call(method, path, body)
         except ForgeError as error:
-            # The server also answers 500 for text that its database rejects, such as emoji in MySQL's `utf8`.
-            if body and error.status == 500:
+            if not (body and error.status == 500 and _POST_PATH.search(path)):
+                raise
+        try:
+            return super().call(method, path, body)
+        except ForgeError as error:
+            if error.status == 500:
                 error.problem = ForgeProblem.INVALID
             raise
 

@@ -118,3 +118,27 @@ def test_a_rejected_comment_is_retried_for_a_while_without_its_status(thread, se
     thread.mock.forbidden_text = ""
     thread.run(result, now=seconds + 900)
     assert bool(failure_account(thread.comment)) == (seconds == 60)
+
+
+@pytest.mark.parametrize("thread", ["github"], indirect=True)
+@pytest.mark.parametrize("other", [ChangeState.WAITING, ChangeState.FAILED])
+def test_a_result_that_keeps_changing_leaves_room_for_its_last_status(thread, other):
+    """GitHub accepts 1,000 statuses for a commit."""
+    thread.change.request = None
+    for number in range(550):
+        thread.run(MergeResult(other, f"attempt {number}"))
+        thread.run(MergeResult(ChangeState.WAITING, f"after attempt {number}"))
+    thread.run(failure("no table"))
+    assert thread.status["state"] == "failure"
+    thread.run(MergeResult(ChangeState.DONE, "no service is affected"))
+    assert thread.status["state"] == "success"
+
+
+@pytest.mark.parametrize("thread", ["forgejo"], indirect=True)
+@pytest.mark.parametrize("position", [1, 2], ids=["comment", "status"])
+def test_one_server_error_does_not_cost_the_details(thread, position):
+    index = len(thread.mock.requests) + position  # the first request asks whether the repository is private
+    thread.mock.overrides[index] = (500, {}, {})
+    thread.run(failure("no table"))
+    assert thread.mock.requests[index][0] != "GET"
+    assert "no table" in thread.comment and "no table" in thread.status["description"]

@@ -46,6 +46,7 @@ class MergedChange(Struct, kw_only=True):
     commented: str = ""
     """The same for the comment, which the forge may accept without the status."""
     rejected: RejectedPost | None = None
+    status_count: int = 0
     comment_id: int | None = None
     failure_line: str = ""
     failure_account: str = ""

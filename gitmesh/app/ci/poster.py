@@ -28,6 +28,8 @@ _STATES: Mapping[ChangeState, CommitState] = {
 }
 _DENIED = (ForgeProblem.FORBIDDEN, ForgeProblem.NOT_FOUND)
 _FIRST_RETRY_SECONDS = 120
+_MAX_PROGRESS_STATUSES = 100
+"""GitHub accepts 1,000 statuses for a commit. The rest are kept for a failure and the final result."""
 
 
 class Poster:
@@ -82,13 +84,16 @@ class Poster:
         return not needs_retry
 
     def _set_status(self, change: MergedChange, result: MergeResult, *, shows_output: bool) -> bool:
-        """Return whether the forge accepted the status, if need be without our description and link."""
+        """Return False if the forge rejects the status, even without our description and link."""
         state, line = result.state, status_line(result, shows_output=shows_output)
         has_failed = change.failure_line or change.failure_account
         if result.replaced and has_failed and state is not ChangeState.DONE:
             state, line = ChangeState.FAILED, f"failed, then replaced: {change.failure_line}".rstrip(": ")
         elif state is ChangeState.FAILED:
             change.failure_line = status_line(result, shows_output=False)
+        is_new_failure = state is ChangeState.FAILED and change.state is not ChangeState.FAILED
+        if change.status_count >= _MAX_PROGRESS_STATUSES and not (result.is_final or is_new_failure):
+            return True
         advice, link = self._advice(state), ""
         description = shorten_at_word(line, STATUS_LENGTH - len(advice)) + advice
         if change.request and change.comment_id is not None:
@@ -102,6 +107,7 @@ class Poster:
                 cause = safe(error.message.splitlines()[0])
             else:
                 change.state = state
+                change.status_count += 1
                 return True
         warn(f"warning: cannot set a status: {cause}\n  a later run retries; {TOKEN_ADVICE}")
         return False
