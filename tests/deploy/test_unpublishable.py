@@ -58,6 +58,8 @@ def assert_survives(world: World, city: str, code: Code) -> None:
     assert (refused.seq, deployed_commit(world)) == (before.seq + 1, good)
     assert "main-refused" in json.dumps(run(world, "status")[1])
     run(world, "list")
+    assert run(world, "plan")[0] == 3
+    assert run(world, "rollback", "gitea", "--dry-run")[0] == 0
     assert run(world, "rollback", "gitea", "--yes")[0] == 0
     assert city not in (world.mesh / GITEA).read_text()
     repaired = push_city(world, "Basel")

@@ -24,6 +24,7 @@ from gitmesh.core.model.refusal import CANNOT_RUN, Refusal, sort_refusals
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
 from gitmesh.core.plan.stages import may_have_rollouts
 from gitmesh.core.resolve.resolver import Resolution, resolve
+from gitmesh.deploy.resolve_commit import compose_or_refuse
 from gitmesh.repo.git.approved_commit import approved_commit, default_base_revision, fetch_deployed
 from gitmesh.repo.git.run import query_git
 from gitmesh.text.safe import safe
@@ -151,8 +152,14 @@ def compare_checkouts(
         from gitmesh.deploy.snapshots import read_fetched  # lazy: only rollouts need the history
 
         published = read_fetched(new.folder, new.mesh.branch)
-    plan = with_trust_changes(plan_mesh(before, after, published), old.files, new.files)
-    return PlannedChange(old, new, plan, new_warnings)
+    try:
+        plan = plan_mesh(before, after, published)
+    except Exception:  # a repair needs to know which side the controller refuses for this error
+        for side, checkout, resolution in (("base", old, before), ("head", new, after)):
+            if refusals := compose_or_refuse(resolution, checkout.files)[1]:
+                raise UnresolvedCommitError(side, checkout, refusals) from None
+        raise
+    return PlannedChange(old, new, with_trust_changes(plan, old.files, new.files), new_warnings)
 
 
 def _warnings_of(checkout: Checkout, resolution: Resolution) -> list[Refusal]:

@@ -93,10 +93,8 @@ def _changes_protected(one: Checkout, other: Checkout, service: Assignment) -> b
     """Return whether a protected service may differ, except shared providers that only adjust."""
     if not (protected := _protected_services(one.mesh, service)):
         return False
-    (before, old_refusals), (after, new_refusals) = one.resolve(), other.resolve()
-    if old_refusals or new_refusals:
+    if (plan := plan_between(one, other)) is None:
         return True
-    plan = plan_mesh(before, after)
     readers = {each.assignment for cause in plan.causes for each in cause.touches}
     return not plan.affected.isdisjoint(
         each.id for each in protected if each.id in readers or not each.shared

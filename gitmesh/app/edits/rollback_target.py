@@ -11,7 +11,7 @@ from pathlib import Path
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gitmesh.app.edits.earlier_config import config_paths, service_differs, with_earlier_config
+from gitmesh.app.edits.earlier_config import config_paths, plan_between, service_differs, with_earlier_config
 from gitmesh.app.edits.rename_edits import rename_in_files
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
@@ -23,7 +23,6 @@ from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import assignment_path, module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult, outcome_of_approval
-from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.repo.git.approved_commit import deployed_commits
 from gitmesh.repo.git.history import distinct_versions
 from gitmesh.repo.git.kept_outcomes import kept_outcomes
@@ -329,8 +328,8 @@ def _was_missed(version: EarlierVersion, judged: EarlierVersion, service: Assign
     """Return whether the outcome of `judged` only spans `version`, which was undone before any pull."""
     if version is judged:
         return False
-    (before, old_refusals), (after, new_refusals) = version.restored.resolve(), judged.restored.resolve()
-    planned = () if old_refusals or new_refusals else plan_mesh(before, after).nodes.get(service.node, ())
+    plan = plan_between(version.restored, judged.restored)
+    planned = plan.nodes.get(service.node, ()) if plan else ()
     return any(each.assignment == service.id and each.steps for each in planned)
 
 
