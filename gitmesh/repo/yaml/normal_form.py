@@ -13,6 +13,8 @@ from gitmesh.repo.yaml import document
 from gitmesh.repo.yaml.strict import format_keys
 
 _REFERENCE = re.compile(r"\$+\{[^}]*\}?")
+_AFTER_ASCII = re.compile(r"(?<=[\0-\x7f\s])[^\0-\x7f]")
+"""A character that may start a value or follow a reference. Any other keeps the one before it."""
 _MAX_NAMED = 4
 _KEEP_BYTES = Fix(
     "if the exact bytes matter, put the text in a module's `from` file, or supply it as a secret"
@@ -41,7 +43,7 @@ def _suspect_files(files: Mapping[str, bytes]) -> Iterator[str]:
             yield path
         elif not blob.isascii():
             text = blob.decode(errors="replace")
-            if not unicodedata.is_normalized("NFC", text) or any(map(_may_join, set(text))):
+            if not unicodedata.is_normalized("NFC", text) or any(map(_may_join, _AFTER_ASCII.findall(text))):
                 yield path
 
 
