@@ -117,8 +117,8 @@ _NAME_PART = re.compile(
 """What an identifier has between two separators, such as `s3`, `0042`, `OAUTH2` or `AddUsers20240101`."""
 _MAX_ABBREVIATION = 4
 _MAX_WORD = 15
-_PASSPHRASE = re.compile(r"[0-9]?[A-Za-z]{3,}[0-9]?(?:-[0-9]?[A-Za-z]{3,}[0-9]?){2,}")
-"""Password managers join random words or syllables with hyphens, and attach a digit."""
+_PASSPHRASE = re.compile(r"[0-9]?[A-Za-z]{3,}[0-9]?(?:-[0-9]?[A-Za-z]{3,}[0-9]?){2,}(?:-[0-9]{1,4})?")
+"""Password managers join random words or syllables with hyphens, and attach a number."""
 _GENERATED = re.compile(r"[!-~]{12,128}")
 _SYMBOL = re.compile(r"[^\w./:-]")
 """Punctuation that does not join the words of a name or path."""
@@ -262,7 +262,7 @@ def is_random_password(value: str) -> bool:
 def is_made_of_words(token: str) -> bool:
     """Return whether `token` is an identifier with a few numbers, such as the name of a migration."""
     parts = re.split("[_=-]", token)
-    if _PASSPHRASE.fullmatch(token) or not all(map(_is_name_part, parts)):
+    if any(map(_PASSPHRASE.fullmatch, token.split("="))) or not all(map(_is_name_part, parts)):
         return False
     pieces = _LETTERS.findall(token)
     spoken = [each for each in pieces if len(each) > 2 and _is_word(each)]

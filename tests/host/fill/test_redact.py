@@ -82,6 +82,8 @@ def test_words_in_the_place_of_a_credential_are_masked(template):
         "decade-20481234-facade-1234",
         "Correct-Horse7-Battery-Staple",
         "hupvEw-fodne1-qabjyg",
+        "correct-horse-battery-staple-42",
+        "wifi=Correct-Horse7-Battery-Staple",
         "production_access_48203957182649",
         "production_access_a8Xk2P9q",
     ],
