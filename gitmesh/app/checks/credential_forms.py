@@ -39,6 +39,7 @@ _REFERENCE = re.compile(r"^(?:[\\'\"]*\$|[<{`\[(]|%[s(]|@[./])|\$[{(]|^(?:(__|[%
 """A value that a shell, a template or the reader replaces, unless it is random."""
 _NOT_GENERATED = re.compile(
     r"\$\{[\w.:-]+\}|^(?:\$\{.*\}|\$\(.*\)|\{\{.*\}\}|<[\w.-]+>|%\w+%)$"
+    r"|^(?:@\w+@|__\w+__|\$\w+(?:[\[{][\w$'\"]+[\]}]?)+)$"  # a template's marker, an entry of a map
     r"|^\$+(?:[0-9][a-z]?|[a-z][a-z0-9-]*|[PHS])\$|^\{[\w-]+\}"  # a hash, such as `$2y$…` or `{SSHA}…`
     r"|^\$(?=\w*(?i:pass|pw|secret|token|key))\w+$"
     r"|a-z|A-Z"  # a pattern for valid passwords

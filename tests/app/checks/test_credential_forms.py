@@ -135,6 +135,7 @@ def test_harmless_value_is_not_reported(name, text):
     [
         *("$NAME", "$S3_DB_PW_V2_2024", "$myDbPasswordV2", "$env:PgPwdV2_Prod", "${DB_PW:-$PgPw2}"),
         *("{{ x }}", "{{.Env.DbPwV2x}}", "<password>", "<MyS3KeyV2IdX>", "[YourPassword2]", "%DbPwV2PrdX1%"),
+        *("$ENV{DbPw2Xy}", "$cfg['DbPw'][$i]", "@DB_PW_v2X1@", "__DbPwV2X1z__"),
         *("$pgDbPwV2xPrd", "[A-Za-z0-9!@#$%^&*]{8,64}"),
         *("$(cat /run/pw)", "$__file{/run/secrets/dbPwV2}", f"${{REFERENCE}}{RANDOM}", f"/tmp/tmp.{RANDOM}"),
         *(f"$argon2id$v=19$m=65536,t=3,p=4${RANDOM}${RANDOM}", f"$$2y$$10$${RANDOM}", f"{{SSHA}}{RANDOM}"),

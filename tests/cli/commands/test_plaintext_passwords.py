@@ -1,6 +1,7 @@
 """Every command warns about a plaintext password in an operator value."""
 
 import json
+import re
 from textwrap import indent
 
 import pytest
@@ -203,6 +204,14 @@ def test_a_finding_in_a_file_names_its_line(tmp_path, content, file, lines_befor
     (refusal,) = json.loads(done.stdout)["refusals"]
     places = [(each["at"]["file"], each["at"]["line"]) for each in (refusal, *refusal["related"])]
     assert places == [(file, lines_before + number) for number in (3, 5)]
+
+    entry, path = re.search(r"`(exceptions: .*)` to (\S+)", refusal["answers"][-1]["text"]).groups()
+    refused = (tmp_path / path).read_text()
+    (tmp_path / path).write_text(f"{refused}{entry}\n")
+    git(tmp_path, "add", "-A")
+    assert gitmesh(*HOOK, tmp_path).exit_code == 0
+
+    assert check(CONFIGURATION).exit_code == 3
     commit(tmp_path)
     assert check(["", *CONFIGURATION]).exit_code == 0
 
