@@ -40,6 +40,8 @@ jobs:
           git -c credential.helper= -c credential.helper='!f() { echo username=job; echo "password=$JOB_TOKEN"; }; f' \
             fetch --quiet --depth 1 "${GITHUB_SERVER_URL%/}/$GITHUB_REPOSITORY.git" "$COMMIT"
           git checkout --quiet --detach "$COMMIT"
+          [ -z "$(git ls-files .gitmodules ':(attr:filter=lfs)')" ] ||
+            echo '::warning::This step fetches no submodules or LFS files. If the image needs them, use actions/checkout.'
       - name: Build and push the image
         if: github.event.action != 'closed'
         env:
