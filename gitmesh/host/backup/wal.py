@@ -106,7 +106,7 @@ class Uploader:
     def start_history(self, base: LogBase, run: str, before: LogSnapshot | None) -> None:
         """Save the first log snapshot of `base`. Raises `BackupError`.
 
-        The base began during the server's `run`, when `before` was the current history, if that was known.
+        The base began during the server's `run`, when `before` was the last recorded history.
         """
         # The old history must reach the new one's first second, or a gap would show between them.
         time.sleep(min(1, max(0, base.time - time.time())))
@@ -119,8 +119,9 @@ class Uploader:
                 raise BackupError("the server restarted during the base", BackupCause.INTERRUPTED)
             position = replace(position, time=max(position.time, base.time))
             if last:
-                outdated = len(before.earlier) if before else 0
-                self._continue(position, replace(last, base=base, earlier=last.earlier[outdated:]))
+                outdated = set(before.earlier if before else ())
+                earlier = tuple(each for each in last.earlier if each not in outdated)
+                self._continue(position, replace(last, base=base, earlier=earlier))
             else:
                 self._start_over(position, base)
             self.progress.gap = ""

@@ -48,7 +48,8 @@ def take_base(root: RootDir, identity: str, progress: ProgressCallback = lambda 
 
 def _take_base(root: RootDir, identity: str, progress: ProgressCallback) -> None:
     with uploader_of(root, identity) as uploader:
-        before, target, location = uploader.try_upload(), uploader.target, uploader.progress.location
+        uploader.try_upload()
+        before, target, location = uploader.progress.last, uploader.target, uploader.progress.location
         with wal_server.admin_session(target.backend) as session:
             first = wal_server.running_position(session, target)
             # After a failed upload, the slot may still have the log that continues the history.

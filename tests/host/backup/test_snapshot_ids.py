@@ -18,7 +18,7 @@ from gitmesh.host.backup.point_reader import PointReader
 from gitmesh.host.backup.point_source import PointSource
 from gitmesh.host.backup.points import list_points, open_point
 from gitmesh.host.backup.replay import replayed_server
-from gitmesh.host.backup.restic import BackupError
+from gitmesh.host.backup.restic import BackupError, Repository
 from gitmesh.host.data.drivers.postgres_load import Psql
 from gitmesh.vault.mesh_archive import BUNDLE, MANIFEST
 from tests.host.backup import either_release as either
@@ -112,6 +112,25 @@ def test_a_base_and_a_batch_with_twins_outlast_a_prune(server, writer):
     last = server.progress.last
     assert not server.progress.error and {len(each) for each in (last.base.id, *last.batches)} == {64}
     assert restored(server) == [1, 2, 3, 4, 5]
+
+
+def test_a_base_after_a_failed_upload_is_restored_and_frees_the_earlier_batches(server, monkeypatch):
+    server.take_base()
+    order(server, 1, fills_batch=True)
+    assert not server.tick()
+    order(server, 2)
+    assert not server.tick() and server.progress.last.earlier
+    order(server, 3)
+    with monkeypatch.context() as patch:
+        backup = Repository.backup
+
+        def fail_once(*_, **__):
+            patch.setattr(Repository, "backup", backup)
+            raise BackupError("failed")
+
+        patch.setattr(Repository, "backup", fail_once)
+        assert not server.take_base().earlier
+    assert len(restorable_spans(server.snapshots())) == 1 and restored(server) == [1, 2, 3]
 
 
 def test_0_6_0_continues_and_prunes_a_history_with_full_ids(server, earlier):
