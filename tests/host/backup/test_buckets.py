@@ -30,6 +30,7 @@ from gitmesh.host.data.drivers.bucket_archive import check_archive, list_objects
 from gitmesh.host.data.drivers.bucket_index import INDEX
 from gitmesh.trust.secret import Secret
 from tests.host.backup.cheap_keys import use_cheap_keys
+from tests.host.backup.colliding_ids import colliding, reveal_twins
 from tests.host.seaweedfs import S3Bench
 from tests.host.servers import ADDRESS
 
@@ -242,6 +243,27 @@ def test_backup_starts_over_without_its_snapshot_or_inventory(site):
         site.back_up()
     site.back_up()
     assert site.downloads == NAMES
+
+
+@pytest.mark.parametrize("has_twin", [False, True])
+def test_an_inventory_with_a_short_id_is_continued_unless_that_is_ambiguous(site, tmp_path, has_twin):
+    site.back_up()
+    site.put(NAMES[0])
+    with colliding(part="part"):
+        saved = site.back_up()
+    with closing(
+        bucket_inventory.BucketInventory(next(site.folder.glob("cache/buckets/*.db")), tmp_path)
+    ) as old:
+        old.commit(saved.snapshot[:8])  # as 0.6.0 left it
+    if has_twin:
+        reveal_twins(site.repository)
+    with site.open() as bucket:
+        if not has_twin:
+            reveal_twins(site.repository)  # too late for the listing, but not for restic
+        bucket.update()
+        saved = bucket.finish()
+    assert site.downloads == (NAMES if has_twin else [])
+    assert check_archive(site.received(saved).inbox()) == len(NAMES)
 
 
 def test_restore_checks_first_and_resumes_after_the_last_segment(site, monkeypatch):

@@ -12,6 +12,7 @@ from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
 from gitmesh.host.backup.state import BackupTask, TaskFailure, has_upgrade_point
 from gitmesh.host.pull.backups import application_backup, mesh_backup
 from tests.app.backup_site import NOTES, STORAGE_PASSWORD, WIKI, site  # noqa: F401 - a fixture
+from tests.host.backup import colliding_ids
 
 # ruff: noqa: F811 - fixtures
 pytestmark = [pytest.mark.real, pytest.mark.in_process_git]
@@ -58,6 +59,30 @@ def test_failure_is_reported_without_secrets_until_a_backup_succeeds(site, monke
         site.world.pass_time(2 * DAY)
         assert (NOTES, Reason.BACKUP_OVERDUE) in problems(site)
     assert back_up(site).exit_code == 0 and NOTES not in dict(problems(site))
+
+
+def test_a_new_point_with_an_older_ones_short_id_can_be_told_from_it(site, monkeypatch):
+    monkeypatch.setattr(colliding_ids, "_folder", lambda each: site.world.folder / "storage" / each.name)
+    with site.worker("athens") as worker:
+        job = job_of(worker, NOTES)
+        first, second = job.state.status.points
+        with colliding_ids.colliding(point="point", at_once=True):
+            assert not job.run(BackupTask.BACKUP, site.world.now + 60)
+        # The twin stands for the first point, whose ID the node knew before it saved the new one.
+        saved = job.state.status.points[-1]
+        job.state.status = replace(job.state.status, points=(replace(first, id=saved.id), second))
+        with monkeypatch.context() as patch:
+            patch.setattr(application_backup, "take_point", lambda *_: saved)
+            assert not job.run(BackupTask.BACKUP, site.world.pass_time(60))
+    site.deploy(pull=["athens"])
+    *older, new = (each.id for each in site.points(NOTES))
+    [twin] = (each for each in older if each[:8] == new[:8])
+    assert twin != new and {len(twin), len(new)} == {64}
+
+    site.write_notes("later")
+    assert site.run(f"restore {NOTES} --at={new[:8]} --yes").exit_code == 2
+    assert site.run(f"restore {NOTES} --at={new} --yes").exit_code == 0
+    assert site.note(NOTES).read_text() == "notes live"
 
 
 def test_killed_backup_counts_as_failed(site, monkeypatch):
