@@ -250,13 +250,17 @@ def prepare_bundled_update(
 
 
 def _replaced_images(checkout: Checkout, changes: Changes, conflicts: Sequence[str]) -> Iterator[ImageLine]:
-    """Yield the bundled images that a merge brings. An unused module gets its selection from `add`."""
+    """Yield the bundled images that a merge brings.
+
+    An unused module gets its selection from `add`, unless an image needs a digest now. Its tag may not exist.
+    """
     for name in shipped_modules():
         main = module_path(name)
-        if changes.get(main) and main not in conflicts and has_been_used(checkout, name):
+        if changes.get(main) and main not in conflicts:
             before = {each.image for each in image_lines(main, read(main, checkout.files[main])[0])}
-            lines = images_as_bundled(checkout.with_files(changes), name)
-            yield from (each for each in lines if each.image not in before)
+            for line in images_as_bundled(checkout.with_files(changes), name):
+                if line.image not in before and (has_been_used(checkout, name) or not line.digest):
+                    yield line
 
 
 def _select_definitions(checkout: Checkout, name: str | None) -> list[str]:
