@@ -65,7 +65,10 @@ class _LoggedConfig(Struct, frozen=True):
     site_unanswered_at: int = 0
     """When a request last ended without an answer, which is neither a success nor a failure."""
     served_path: str = ""
-    """The path of its front page, once that has answered without a server error."""
+    """The path of its front page, once that has answered without a server error, here or earlier.
+
+    Each configuration repeats it, because the oldest ones are dropped.
+    """
 
     @property
     def reported(self) -> ConfigOutcome:
@@ -176,14 +179,14 @@ def _with_response(
 ) -> _LoggedConfig:
     """Record a response at `path`. A problem changes nothing once the outcome is `healthy`."""
     status, problem = response.status, response.problem
-    has_worked = any(each.served_path == path for each in earlier)
+    has_worked = any(each.served_path == path for each in (*earlier, config))
     if not problem and is_site_broken(status, has_content=True, has_worked=has_worked):
         problem = f"HTTP {status} at {path}, which worked before"
     if problem and not config.site_problem:
         return config
     is_error = is_server_error(status)
     outcome = replace(config.outcome, site_status=status if is_error and not problem else None)
-    served_path = path if status and not is_error else config.served_path
+    served_path = path if has_worked or (status and not is_error) else config.served_path
     return replace(config, outcome=outcome, site_problem=problem, served_path=served_path)
 
 
@@ -192,7 +195,8 @@ def _site_request_limit(config: _LoggedConfig, now: int) -> int:
 
     A tolerated error does not end the requests, because the page may have failed only while it started.
     """
-    if config.served_path or 0 <= now - config.site_unanswered_at < _SLOW_SITE_REST_SECONDS:
+    is_settled = config.served_path and not config.site_problem
+    if is_settled or 0 <= now - config.site_unanswered_at < _SLOW_SITE_REST_SECONDS:
         return 0
     return _SLOW_SITE_SECONDS if config.site_unanswered_at else _SITE_SECONDS
 

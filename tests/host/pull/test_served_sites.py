@@ -156,6 +156,19 @@ def test_a_500_fails_only_if_the_page_has_worked(world, site):
     assert {each.site_status for each in athens(world).outcomes["web@athens"]} == {None}
 
 
+def test_a_broken_page_stays_broken_after_its_working_configuration_is_forgotten(world, site, monkeypatch):
+    monkeypatch.setattr("gitmesh.host.apply.outcome_log.MAX_OUTCOMES", 2)
+    release(world, "working")
+    site.status = 500
+    for attempt in ("first", "second"):
+        release(world, attempt)
+    world.pull("athens", world.pass_time(70))
+    assert results(world) == ["unknown", "failed"]
+    site.status = 200
+    world.pull("athens", world.pass_time(60))
+    assert results(world) == ["unknown", "healthy"]
+
+
 def test_a_page_that_recovers_from_its_first_500_has_worked(world, site):
     site.status = 500
     release(world, "warming-up")
