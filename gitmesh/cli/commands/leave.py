@@ -10,6 +10,7 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import CommandError, DeclinedError, UsageError
+from gitmesh.app.nodes.install import VENV
 from gitmesh.app.nodes.this_machine import needs_root_error
 from gitmesh.cli.node_options import require_linux, root_option
 from gitmesh.cli.options import format_option
@@ -112,7 +113,8 @@ def _preview_lines(footprint: Footprint, kept_in: str) -> Iterator[str]:
 
 def _next_step_lines(footprint: Footprint) -> Iterator[str]:
     node = "NODE" if footprint.declaration is None else footprint.declaration.node
-    yield f"gitmesh is uninstalled, except for the program itself in {sys.prefix}"
+    folder = VENV if Path(sys.prefix).is_relative_to(VENV) else sys.prefix  # it may have several builds
+    yield f"gitmesh is uninstalled, except for the program itself in {folder}"
     yield "to find older data in other locations, run: sudo find / -name .gitmesh -printf '%h\\n'"
     yield (
         f"if {node} is still in the mesh and no other machine replaced it, run in the mesh repository: "

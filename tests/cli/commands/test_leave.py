@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from gitmesh.app.nodes.install import VENV
 from gitmesh.app.status.query import read_status
 from gitmesh.cli.main import cli
 from tests.host.settled_mesh import copy_of
@@ -48,6 +49,12 @@ def test_completes_partial_manual_removal(settled: World, tmp_path: Path, gone: 
     assert "will keep: /var/lib/mesh/gitea/data" in leave(root, "--yes").output
     assert "var/lib/mesh/gitea/data/repository" in files(root)
     assert all(each.startswith("var/lib/mesh/") for each in files(root))
+
+
+def test_names_the_folder_of_all_installed_builds(settled: World, tmp_path: Path, monkeypatch) -> None:
+    root = copy_of(settled, tmp_path / "world").root("athens")
+    monkeypatch.setattr("sys.prefix", f"{VENV}/build-AbCdEf")
+    assert VENV in leave(root, "--yes").output.split()
 
 
 def test_status_shows_that_the_node_left(settled: World, tmp_path: Path) -> None:
