@@ -39,6 +39,7 @@ from gitmesh.app.workspace.arguments import (
 )
 from gitmesh.app.workspace.bundled_jobs import own_job_note
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.git_advice import fetch_command
 from gitmesh.catalogue.image_facts import image_warnings
 from gitmesh.core.data.orphans import orphans_of, reclaim_settings
 from gitmesh.core.data.requirements import is_fixed_secret, stateful_requirements
@@ -442,7 +443,7 @@ def _mark_fresh(draft: AssignmentDraft, module: Module, node: str, name: str) ->
     else:
         return [
             f"`fresh` is already set for `{name}` and applies with the next deploy; if it was already "
-            "deployed, run git fetch and repeat this command"
+            f"deployed, run {fetch_command(draft.checkout.folder)} and repeat this command"
         ]
     return []
 

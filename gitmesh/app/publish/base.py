@@ -103,7 +103,8 @@ def _fetch_with_advice(clone: OperatorClone) -> None:
     try:
         clone.fetch()
     except CommandError as error:
-        if not (node := git_node(open_mesh(clone.folder, quiet=True).mesh)):
+        # An unsupported layout has no suggested command, and no new address would cure it.
+        if not error.command or not (node := git_node(open_mesh(clone.folder, quiet=True).mesh)):
             raise
         moved = f"if the address of {node} has changed: {new_address_command(node)}"
         raise CommandError(f"{error.message}\n{moved}", error.command) from None

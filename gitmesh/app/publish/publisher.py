@@ -209,7 +209,7 @@ def _push_with_retries(base: Base, scratch: Scratch, change: MeshChange) -> tupl
         attempts_left -= 1
         if not skips_fetch:
             fetch_deployed(clone.folder, deploy_branch)
-        require_current_history(clone.folder)
+        require_current_history(clone.folder, quiet=True)
         if seen := git_output(clone.folder, "rev-parse", "--verify", upstream):
             scratch.follow(seen)
         commit = scratch.head

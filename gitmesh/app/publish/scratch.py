@@ -84,8 +84,9 @@ class Scratch(Struct):
         elif clone.is_ancestor(self.start, upstream):
             self._rebase(upstream)
         else:
-            may_force = clone.branch() == "main" and not reviewed_forge(clone.folder)
-            if may_force and (rewritten := local_rewrite_error(clone.folder)):
+            branch = clone.branch()
+            may_force = branch != "main" or not reviewed_forge(clone.folder)
+            if may_force and (rewritten := local_rewrite_error(clone.folder, branch)):
                 raise rewritten
             message = "origin has newer commits, and gitmesh does not rebase yours; nothing was pushed"
             raise CommandError(message, pull_command(clone.folder))

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError
+from gitmesh.app.log import warn
 from gitmesh.app.workspace.local_git import git_output
-from gitmesh.repo.git.origin_branches import LOCAL_MAIN, discarded_commit
+from gitmesh.repo.git.origin_branches import LOCAL_MAIN, discarded_commit, includes, replaced_commit
 from gitmesh.trust.errors import RESTORE_GUIDE
 
 REBASE = "git rebase --autostash origin/main"
@@ -23,6 +25,9 @@ def fetch_command(folder: Path) -> str:
 
 
 def switch_to_main_command(folder: Path) -> str:
+    worktree = git_output(folder, "for-each-ref", "--format=%(worktreepath)", LOCAL_MAIN)
+    if worktree and Path(worktree).resolve() != folder.resolve():
+        return f"cd {shlex.quote(worktree)}"  # git checks out a branch in only one worktree
     if git_output(folder, "rev-parse", "--verify", "--quiet", LOCAL_MAIN):
         return "git switch main"
     return f"{fetch_command(folder)} && git switch main"
@@ -45,26 +50,37 @@ def rebase_on_main_command(folder: Path) -> str:
     return _leave_behind_command(discarded) if discarded else REBASE
 
 
-def require_current_history(folder: Path) -> None:
-    """Raise CommandError if pushing HEAD, to any branch, would publish commits that main has discarded."""
-    if discarded := discarded_commit(folder):
-        raise CommandError(
-            f"origin's main no longer has commit {discarded:.12}, which a push from this clone would bring "
-            f"back\nif origin was restored from a backup, see {RESTORE_GUIDE}\n"
-            "if main was rewritten on purpose, move your own commits onto it:",
-            _leave_behind_command(discarded),
-        )
+def require_current_history(folder: Path, *, quiet: bool = False) -> None:
+    """Raise CommandError if pushing HEAD, to any branch, would publish commits that main has discarded.
+
+    If origin's copy of the branch has them already, only warn: they may have been moved there for review.
+    """
+    if not (discarded := discarded_commit(folder)):
+        return
+    problem, rebase = f"origin's main no longer has commit {discarded:.12}", _leave_behind_command(discarded)
+    branch = git_output(folder, "branch", "--show-current")
+    if branch and includes(folder, f"refs/remotes/origin/{branch}", discarded):
+        if not quiet:
+            warn(f"warning: {problem}, which merging this branch would restore; to drop it, run `{rebase}`")
+        return
+    raise CommandError(
+        f"{problem}, which a push from this clone would bring back\n"
+        f"if origin was restored from a backup, see {RESTORE_GUIDE}\n"
+        "if main was rewritten on purpose, move your own commits onto it:",
+        rebase,
+    )
 
 
-def local_rewrite_error(folder: Path) -> CommandError | None:
-    """Return an error if the clone's main has replaced pushed commits, which a rebase would restore."""
-    if discarded := discarded_commit(folder, LOCAL_MAIN, "origin/main"):
-        return CommandError(
-            f"this clone has removed or amended commit {discarded:.12}, which origin's main still has\n"
-            "to publish the rewritten history: git push --force-with-lease --force-if-includes origin main\n"
-            f"to keep origin's history instead: {REBASE}"
-        )
-    return None
+def local_rewrite_error(folder: Path, branch: str = "main") -> CommandError | None:
+    """Return an error if the clone's `branch` has replaced pushed commits, which a rebase would restore."""
+    if not (replaced := replaced_commit(folder, branch)):
+        return None
+    name = shlex.quote(branch)
+    return CommandError(
+        f"this clone has removed or amended commit {replaced:.12}, which origin's {branch} still has\n"
+        f"to publish the rewritten history: git push --force-with-lease --force-if-includes origin {name}\n"
+        f"to keep origin's history instead: git rebase --autostash origin/{name}"
+    )
 
 
 def _leave_behind_command(discarded: str) -> str:

@@ -13,7 +13,12 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.clone_layout import has_origin_main, subfolder_problem
 from gitmesh.app.workspace.git_advice import REBASE, fetch_command, not_on_main_error
 from gitmesh.app.workspace.local_git import clone_origin_url
-from gitmesh.repo.git.origin_branches import LOCAL_MAIN, describe_missing_main
+from gitmesh.repo.git.origin_branches import (
+    LOCAL_MAIN,
+    MAIN_NOT_FOUND,
+    describe_missing_main,
+    discarded_commit,
+)
 from gitmesh.repo.git.origin_login import origin_login
 from gitmesh.repo.git.run import without_credentials
 from gitmesh.repo.git.tree import unadded_files
@@ -40,10 +45,10 @@ class OperatorClone(Struct, frozen=True):
             raise not_on_main_error(self.folder, "this clone is not on a branch; nothing was written")
         return name
 
-    def require_supported_layout(self) -> None:
+    def require_supported_layout(self, *, ask_origin: bool = False) -> None:
         """Raise if the mesh is in a subfolder, or if origin has branches but no main."""
         problem = subfolder_problem(self.folder)
-        if problem is None and not has_origin_main(self.folder):
+        if problem is None and (ask_origin or not has_origin_main(self.folder)):
             # Only origin knows: the clone may follow a single branch.
             branches = self.run_git("ls-remote", "--heads", "origin").stdout.split()[1::2]
             if branches and LOCAL_MAIN not in branches:
@@ -68,9 +73,16 @@ class OperatorClone(Struct, frozen=True):
     def fetch(self) -> None:
         """Fetch the configured branches and `FETCHED_MOVED_REF`. As a pattern, that ref may be missing."""
         marker = ("-c", f"remote.origin.fetch=+{MOVED_REF}*:{FETCHED_MOVED_REF}*")
-        fetch = (*marker, "fetch", "--quiet", "--prune", "origin")
-        self.git(*fetch, failed="cannot fetch from origin", fix="git fetch")
+        reflog = ("-c", "core.logAllRefUpdates=true")  # the only evidence of a rewritten main
+        done = self.run_git(*marker, *reflog, "fetch", "--quiet", "--prune", "origin")
+        if done.returncode:
+            if MAIN_NOT_FOUND in done.stderr:  # a clone that follows only main cannot prune it
+                self.require_supported_layout(ask_origin=True)
+            raise CommandError(f"cannot fetch from origin:\n{format_git_output(done)}", "git fetch")
         self.require_supported_layout()
+        # Each `git fetch --depth` cuts main off from its earlier commits, which looks like a rewrite.
+        if self.git("rev-parse", "--is-shallow-repository") == "true" and discarded_commit(self.folder):
+            self.run_git("fetch", "--quiet", "--unshallow", "origin")
 
     def fast_forward(self, commit: str) -> None:
         """Advance the current branch to `commit`, keeping uncommitted changes."""

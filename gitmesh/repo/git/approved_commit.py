@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.repo.git.history import changed_paths, files_at
+from gitmesh.repo.git.origin_branches import MAIN_NOT_FOUND
 from gitmesh.repo.git.ref_files import stored_commit
 from gitmesh.repo.git.run import environment, git_command_for, query_git, run_detached
 
@@ -61,8 +62,7 @@ def fetch_deployed(clone: Path, branch: str) -> FetchOutcome:
     # The branch does not exist before the first deployment.
     if done.returncode == 0 or f"couldn't find remote ref refs/heads/{branch}\n" in done.stderr:
         return FetchOutcome.DONE
-    lacks_main = "couldn't find remote ref refs/heads/main\n" in done.stderr
-    return FetchOutcome.NO_MAIN if lacks_main else FetchOutcome.FAILED
+    return FetchOutcome.NO_MAIN if MAIN_NOT_FOUND in done.stderr else FetchOutcome.FAILED
 
 
 def approved_commit(repo: Path, branch: str) -> str | None:

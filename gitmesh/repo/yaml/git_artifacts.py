@@ -68,9 +68,13 @@ def root_conflict_fix() -> Fix:
 def artifact_refusal(file: str, blob: bytes) -> Refusal | None:
     """Return a refusal if the file is an LFS pointer or has conflict markers, otherwise None."""
     if blob.startswith(_POINTER) and len(blob) <= _POINTER_LIMIT:
-        quoted = shlex.quote(file)
         message = "this file is a Git LFS pointer, so its content is not in the repository"
-        command = f"git lfs untrack {quoted} && git add --renormalize {quoted}"
+        # `git lfs untrack` removes only an identical pattern, and most files are tracked by a wildcard.
+        exception = shlex.quote(f'"/{file}" !filter !diff !merge')
+        command = (
+            f"git lfs pull && printf '\\n%s\\n' {exception} >> .gitattributes && git add .gitattributes && "
+            f"git add --renormalize {shlex.quote(file)}"
+        )
         answer = Fix("store the file directly in git", command)
         return Refusal(Code.FILE_KIND, file, message, At(file), answers=(answer,))
     if line := conflict_line(file, blob):

@@ -3,11 +3,13 @@
 import json
 import re
 import shlex
+import time
 from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
 
+from gitmesh.app.workspace.git_advice import fetch_command
 from gitmesh.cli.main import cli
 from gitmesh.repo.git.run import RepoError
 from tests.app.publish import git_states as states
@@ -179,3 +181,94 @@ def test_a_deployed_trust_root_is_restored_without_history(attempt, gitmesh, sta
     (fix,) = [fix for each in world.deploy().refusals for fix in each.answers]
     assert follow(folder := state(world), fix.text)
     assert (folder / path).read_bytes() == world.deployed()[path]
+
+
+@pytest.mark.parametrize("line", ["sync --commit", f"{SET} --sync"])
+def test_a_clone_without_reflogs_notices_a_rewrite(attempt, gitmesh, line):
+    world = attempt.world
+    folder = states.rewound(world)
+    shell(folder, f"git config core.logAllRefUpdates false; rm -r .git/logs; {COMMIT}")
+    follow(folder, gitmesh(folder, line).output)
+    assert_nothing_is_undone(world, states.rewound)
+
+
+def test_a_pushed_branch_may_keep_a_commit_that_was_taken_off_main(attempt, gitmesh):
+    world = attempt.world
+    shell(world.mesh, f"{COMMIT}; git push -q; git switch -qc topic; git push -qu origin topic")
+    git(world.mesh, "push", "-qf", "origin", "HEAD~:main")
+    done = gitmesh(world.mesh, f"{SET} --pr")
+    assert done.exit_code == 0, done.output
+    assert git(world.bare, "rev-list", "--count", "main..topic") == "2"
+    assert done.stderr.count("--onto") == 1
+
+
+def test_a_pushed_branch_can_leave_the_discarded_history(attempt, gitmesh):
+    world = attempt.world
+    folder = states.rewritten(world)
+    shell(folder, f"git switch -qc topic; {COMMIT}; git push -qu origin topic; git fetch -q")
+    git(folder, "rebase", "-q", "--onto", "origin/main", "HEAD~")
+    shell(folder, ADVICE.findall(gitmesh(folder, f"{SET} --pr").output)[0])
+    assert gitmesh(folder, f"{SET} --pr").exit_code == 0
+    assert_nothing_is_undone(world, states.rewritten)
+
+
+@pytest.mark.parametrize("line", ["sync", "sync --commit", f"{SET} --sync"])
+def test_a_commit_that_reached_main_through_a_branch_is_no_rewrite(attempt, gitmesh, monkeypatch, line):
+    world = attempt.world
+    shell(world.mesh, "touch merged.txt; git add -A; git commit -qm Merged; git push -q origin HEAD:topic")
+    git(world.mesh, "reset", "-q", "--keep", "origin/main")
+    git(world.bare, "branch", "-f", "main", "topic")
+    shell(world.mesh, f"{COMMIT}; GIT_COMMITTER_DATE='{int(time.time()) + 60} +0000' git fetch -q")
+    assert len(follow(world.mesh, gitmesh(world.mesh, line).output)) == 1
+    assert git(world.bare, "ls-tree", "main", "merged.txt")
+
+
+def test_a_second_shallow_fetch_costs_no_commit(attempt, gitmesh):
+    world = attempt.world
+    shell(folder := states.shallow(world), f"git switch -qc topic; {COMMIT}")
+    shell(world.folder / "teammate", "git pull -q; git commit -q --allow-empty -m Later; git push -q")
+    git(folder, "fetch", "-q", "--depth=1")
+    done = gitmesh(folder, f"{SET} --pr")
+    assert done.exit_code == 0, done.output
+    assert git(world.bare, "rev-list", "--count", "main..topic") == "2"
+
+
+def test_a_shallow_clone_names_a_renamed_main(attempt, gitmesh):
+    states.shallow(attempt.world)
+    done = gitmesh(states.renamed(attempt.world), f"{SET} --sync")
+    assert done.exit_code == 1 and "master" in done.output and not ADVICE.findall(done.output)
+
+
+def test_the_suggested_rename_repairs_the_mesh(attempt, gitmesh):
+    world = attempt.world
+    (rename,) = re.findall("`(git .*?)`", gitmesh(states.renamed(world), f"{SET} --sync").output)
+    shell(world.bare, rename.replace("BRANCH", "master"))
+    assert gitmesh(world.mesh, f"{SET} --sync").exit_code == 0
+    assert not world.deploy().refusals
+
+
+def test_a_shallow_clone_gets_the_record_in_both_suggested_ways(attempt, gitmesh):
+    world = attempt.world
+    deployed = git(world.bare, "rev-parse", "deploy")
+    assert gitmesh(states.shallow(world), "check").exit_code == 0
+    assert git(world.mesh, "rev-parse", "origin/deploy") == deployed
+    shell(states.shallow(world), fetch_command(world.mesh))
+    assert git(world.mesh, "rev-parse", "origin/deploy") == deployed
+
+
+def test_a_linked_worktree_is_sent_to_the_one_that_has_main(attempt, gitmesh):
+    world = attempt.world
+    git(world.mesh, "worktree", "add", "-q", "-b", "topic", str(linked := world.folder / "linked"))
+    advice = gitmesh(linked, f"{SET} --sync").output.rpartition("try: ")[2]
+    assert shell(linked, f"{advice}\ngit branch --show-current") == "main\n"
+    assert gitmesh(linked, f"{SET} --pr").exit_code == 0
+
+
+def test_the_guide_for_a_restored_origin_ends_the_refusal(attempt, gitmesh):
+    world = attempt.world
+    shell(world.mesh, f"{COMMIT}; git push -q")
+    git(world.bare, "update-ref", "refs/heads/main", "main~")
+    assert "restore-git-host" in gitmesh(world.mesh, f"{SET} --sync").output
+    shell(world.mesh, "git pull --no-rebase && git push")
+    assert gitmesh(world.mesh, f"{SET} --sync").exit_code == 0
+    assert git(world.bare, "show", "main:mine.txt") == "Mine"

@@ -12,11 +12,13 @@ import pytest
 
 from gitmesh.app.ci.ledger import MergedChange
 from gitmesh.app.forge_setup.mesh_files import cancel_hint
+from gitmesh.repo.yaml.git_artifacts import artifact_refusal
 from tests.app.publish import git_states as states
 from tests.app.publish.git_commands import suggested_commands
 from tests.app.publish.git_states import assert_nothing_is_undone, shell
 from tests.app.publish.team import Team
 from tests.cli.small_mesh import FILES
+from tests.real import require
 from tests.world import git
 
 SUBFOLDER, RENAMED, REWOUND = states.subfolder, states.renamed_and_cloned, states.rewound
@@ -92,6 +94,7 @@ EDITS = {
     "git add -f {}": Advice("a", "echo a > .gitignore; touch a"),
     "git add -u": Advice(before=EDIT),
     "git add {}": Advice("mesh.yaml", EDIT),
+    "git branch -m BRANCH main": Advice("master", 'cd "$BARE"', (RENAMED,)),
     "git check-ignore --verbose {}": Advice("a", "echo a > .gitignore"),
     "git checkout $(git rev-list -1 HEAD -- {})^ -- {}": Advice(
         "mesh.yaml mesh.yaml", "git rm -q mesh.yaml; git commit -qm Remove"
@@ -181,8 +184,8 @@ MOVES_HISTORY = {
     "git pull --rebase --autostash": Advice(
         "", f"{COMMIT}; {EDIT}", (*AFTER_GUARDS, SUBFOLDER, RENAMED, REWOUND), ADVISER, " && git push"
     ),
-    "git push --force-with-lease --force-if-includes origin main": Advice(
-        "", f"{COMMIT}; git push -q; git commit -q --amend -m Other", AFTER_GUARDS, ADVISER
+    "git push --force-with-lease --force-if-includes origin {}": Advice(
+        "main", f"{COMMIT}; git push -q; git commit -q --amend -m Other", AFTER_GUARDS, ADVISER
     ),
     "git push -u origin HEAD": Advice("", "git switch -qc topic", AFTER_GUARDS, "app/publish/base.py"),
     "git push -u origin main": Advice(
@@ -206,6 +209,7 @@ MOVES_HISTORY = {
         "HEAD~", f"{COMMIT}; git fetch -q", (REWOUND,), ADVISER, " && git push"
     ),
     "git rebase --autostash origin/main": Advice("", f"{COMMIT}; {EDIT}", (*AFTER_GUARDS, DETACHED), ADVISER),
+    "git rebase --autostash origin/{}": Advice("main", f"{COMMIT}; {EDIT}", AFTER_GUARDS, ADVISER),
     "git reset --keep origin/main": Advice("", COMMIT, AFTER_GUARDS, "app/publish/base.py"),
     "git revert --no-edit {}~..{}": Advice("HEAD HEAD", COMMIT, files="app/forge_setup/mesh_files.py"),
     "git revert COMMIT": Advice("HEAD", COMMIT, files="hooks/pre-receive"),
@@ -219,14 +223,14 @@ NOT_RUN = {
     *("git rebase", "git remote", "git remote: an SSH URL", "git revert", "git rm", "git rm|rm|git checkout"),
     # A query of gitmesh's own.
     "git -C {} status --porcelain=v2 --branch -- {}",
-    # Git LFS is not among the test software.
-    *("git lfs pull", "git lfs untrack FILE", "git lfs untrack {}"),
 }
+LFS = ("git lfs pull", "git add .gitattributes")
+"""Run by `test_a_file_leaves_git_lfs_with_its_content`."""
 
 
 def test_every_suggested_command_is_listed():
     found = suggested_commands()
-    assert found.keys() == {*READS, *EDITS, *MOVES_HISTORY, *NOT_RUN}
+    assert found.keys() == {*READS, *EDITS, *MOVES_HISTORY, *LFS, *NOT_RUN}
     assert {each: found[each] for each in MOVES_HISTORY} == {
         each: set(advice.files.split()) for each, advice in MOVES_HISTORY.items()
     }
@@ -276,3 +280,21 @@ def test_a_comments_revert_never_empties_a_shallow_clone(tmp_path, is_merge):
     revert = MergedChange(base=base, commit=commit, since=0, is_merge_commit=is_merge).revert_command
     shell(states.shallow(team), f"! {revert}; git fetch -q --unshallow; {revert}")
     assert not git(team.mesh, "diff", base, "HEAD")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("pattern", ["modules/our logo.png", "*.png"])
+@pytest.mark.parametrize("is_downloaded", [True, False])
+def test_a_file_leaves_git_lfs_with_its_content(tmp_path, pattern, is_downloaded):
+    require(shutil.which("git-lfs"), "git-lfs is not installed")
+    team, path = Team.create(tmp_path), "modules/our logo.png"
+    shell(team.mesh, f"git remote set-url origin file://{team.bare}; git lfs install --local")
+    shell(team.mesh, f"git lfs track '{pattern}'")
+    team.commit({path: "A picture\n"})
+    git(team.mesh, "push", "-q")
+    if not is_downloaded:
+        shell(states.shallow(team), "git lfs install --local")
+    (fix,) = artifact_refusal(path, f"{git(team.mesh, 'show', f'HEAD:{path}')}\n".encode()).answers
+    shell(team.mesh, f"{fix.command}; git commit -qm Plain")
+    assert git(team.mesh, "show", f"HEAD:{path}") == "A picture"
+    assert not git(team.mesh, "status", "--porcelain")

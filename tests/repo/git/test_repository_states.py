@@ -219,7 +219,7 @@ def test_c82_lfs_pointer_is_refused(mesh: Path, path: str) -> None:
     _, refusals = load(open_tree(mesh).files)
     (refusal,) = [each for each in refusals if each.at.file == path]
     assert refusal.code is Code.FILE_KIND and "Git LFS" in refusal.message
-    assert refusal.answers[0].command == f"git lfs untrack {path} && git add --renormalize {path}"
+    assert refusal.answers[0].command.endswith(f"git add --renormalize {path}")
 
 
 @pytest.mark.rule("F6")
