@@ -92,7 +92,7 @@ def restore_root_command(path: str, deployed_on: str | None) -> str:
     """
     if deployed_on:
         return f"git fetch origin {shlex.quote(deployed_on)} && git checkout FETCH_HEAD -- {path}"
-    return f"git checkout $(git rev-list -1 HEAD -- {path})^ -- {path}"
+    return f'git checkout "$(git rev-list -1 HEAD -- {path})^" -- {path}'
 
 
 def missing_root_refusal(message: str, path: str, deployed_on: str | None) -> Refusal:

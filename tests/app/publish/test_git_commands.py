@@ -96,7 +96,7 @@ EDITS = {
     "git add {}": Advice("mesh.yaml", EDIT),
     "git branch -m BRANCH main": Advice("master", 'cd "$BARE"', (RENAMED,)),
     "git check-ignore --verbose {}": Advice("a", "echo a > .gitignore"),
-    "git checkout $(git rev-list -1 HEAD -- {})^ -- {}": Advice(
+    'git checkout "$(git rev-list -1 HEAD -- {})^" -- {}': Advice(
         "mesh.yaml mesh.yaml", "git rm -q mesh.yaml; git commit -qm Remove"
     ),
     "git checkout -- {}": Advice("mesh.yaml", EDIT),
