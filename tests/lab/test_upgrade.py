@@ -130,7 +130,7 @@ def test_ctrl_c_during_an_installation_commits_nothing(scene: Scene) -> None:
     laptop.shell(
         "systemd-run -u upgrade --uid root -E PYTHONPATH=/root/new gitmesh upgrade -y --repo /root/example"
     )
-    wait_for(lambda: scene.lab[SECOND].shell("grep -lsa 'force-reinstal[l]' /proc/*/cmdline; true"), 600)
+    wait_for(lambda: scene.lab[SECOND].shell("grep -lsa 'requirements.tx[t]' /proc/*/cmdline; true"), 600)
     laptop.shell("systemctl kill --signal INT upgrade")
     wait_for(lambda: laptop.run("systemctl", "is-active", "upgrade", check=False).status)
     assert laptop.shell("systemctl show --value -p ExecMainStatus upgrade").strip() == "130"
