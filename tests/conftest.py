@@ -36,6 +36,7 @@ pytest_plugins = ["tests.tiers", "tests.durations", "tests.scheduling", "tests.t
 
 WITHOUT_SHORTCUTS = (
     "tests/repo/",
+    "tests/simulation/",  # it installs them itself, below its own replacements
     "tests/attacks/test_git_pitfalls.py",
     "tests/catalogue/test_check_vs_lint.py",
     "tests/ci/test_git_3.py",

@@ -1,0 +1,164 @@
+"""The claims of the comments on merged pull requests. These have no form but their text.
+
+Wording that this module does not know raises an error, so that a reworded claim cannot go unchecked.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from tests.simulation.oracle.copies import Copy, Statement
+from tests.simulation.oracle.effects import (
+    changed_values,
+    ever,
+    has_new_token,
+    has_values,
+    may_have_caused_failure,
+    served_since,
+    unmet_parts,
+    why_not_reached,
+)
+from tests.simulation.oracle.intent import SERVICES, Commit
+from tests.simulation.oracle.ledger import Check, Falsehood, Ledger
+from tests.simulation.oracle.outages import names_outage
+
+GREEN, RED, SUPERSEDED, PENDING = "✅", "❌", "⏭", "⏳"
+_ROW = re.compile(r"^- `([\w-]+@\w+)`:? (.*)$", re.MULTILINE)
+_REVERT = re.compile(r"^git revert .*$", re.MULTILINE)
+_ADVISES_REVERT = re.compile(r"To undo|\bgit revert|\*\*Revert\*\*")
+_COMMAND = re.compile(r"`(gitmesh [^`]+)`")
+
+
+def colour_of(comment: str) -> str:
+    """Return the sign in the comment's heading, or "" if there is no comment yet."""
+    signs = [each for each in (GREEN, RED, SUPERSEDED, PENDING) if f"### {each}" in comment]
+    assert len(signs) == bool(comment), f"the oracle cannot read this comment: {comment}"
+    return "".join(signs)
+
+
+def advised_revert(comment: str) -> str:
+    """Return the command with which the comment tells its reader to revert, or ""."""
+    return found[0] if (found := _REVERT.search(comment)) else ""
+
+
+def advised_commands(comment: str) -> list[str]:
+    return _COMMAND.findall(comment)
+
+
+def check_comment(ledger: Ledger, commit: Commit, comment: str, reported: Mapping[str, int]) -> None:
+    """Judge what a run has posted or edited. `reported` is that of the `Truth` at the run's start."""
+    colour, text = colour_of(comment), " ".join(re.sub("<!--.*?-->", "", comment).split())
+    claim = f"the comment on commit {commit.number} says {text[:200]!r}"
+    if colour == GREEN:
+        is_void = "Nothing to deploy" in comment and _only_undoes_undeployed_changes(ledger, commit)
+        ledger.judge(Check.GREEN_COMMENT, claim, [] if is_void else unmet_parts(ledger, commit))
+        ledger.confirmed.setdefault(commit.number, ledger.main.tip.number)
+    elif colour == RED:
+        _check_blame(ledger, commit, comment, claim)
+    elif colour == SUPERSEDED:
+        ledger.judge(Check.SUPERSEDED_COMMENT, claim, why_not_superseded(ledger, commit))
+    for id_, row in _ROW.findall(comment) if colour in (GREEN, RED) else ():
+        service, _, node = id_.partition("@")
+        if service in SERVICES:
+            # A red comment describes the present, and a green one the change's result.
+            since = max(commit.moment, reported[node]) if colour == RED else commit.moment
+            copy = Copy(ledger, id_, since, changed_values(ledger, commit, service))
+            ledger.judge(Check.COMMENT_FACTS, claim, _false_row(copy, row))
+
+
+def why_not_superseded(ledger: Ledger, commit: Commit) -> Iterator[Falsehood]:
+    def touched(each: Commit) -> set[str]:
+        return {*each.paths, *ledger.main.changed_services(each)}
+
+    if all(touched(commit).isdisjoint(touched(each)) for each in ledger.main.since(commit)[1:]):
+        yield Falsehood("not-replaced", "no later commit has changed its files or services")
+
+
+def _only_undoes_undeployed_changes(ledger: Ledger, commit: Commit) -> bool:
+    main = ledger.main
+    deployed = [each for each in main.deployed() if each.number < commit.number][-1]
+    for service, new in commit.services.items():
+        changed = new.changed_parts(main.parent_of(commit).services[service])
+        if {*changed}.intersection(new.changed_parts(deployed.services[service])):
+            return False
+    return True
+
+
+def _check_blame(ledger: Ledger, commit: Commit, comment: str, claim: str) -> None:
+    """An outage justifies a red comment, but not the advice to revert a change that has broken nothing."""
+    innocence = [Falsehood("innocent", "this change has broken nothing")]
+    account = comment.partition("<!-- advice -->")[0]
+    is_outage = names_outage(ledger, account, commit.moment, or_idle_node=True)
+    ledger.judge(
+        Check.RED_COMMENT, claim, [] if is_outage or may_have_caused_failure(ledger, commit) else innocence
+    )
+    if _ADVISES_REVERT.search(comment):
+        is_suspect = may_have_caused_failure(ledger, commit, or_inherited=False)
+        ledger.judge(Check.REVERT_ADVICE, f"{claim} and advises a revert", [] if is_suspect else innocence)
+
+
+# --- The rows about single copies ---
+
+
+def _false_row(copy: Copy, row: str) -> Iterator[Falsehood]:
+    """A row such as "live, version `2`, 2 copies" is a list of statements."""
+    version = re.search(r"version `([^`]+)`", row)
+    for part in row.removesuffix(".").split(", "):
+        statements = [each for pattern, each in _STATEMENTS.items() if re.fullmatch(pattern, part)]
+        assert statements, f"the oracle cannot read {part!r} about {copy.id}"
+        yield from statements[0](copy)
+        if host := re.fullmatch(r"<https://([^/>]+)>", part):
+            service = copy.id.partition("@")[0]
+            yield from why_not_reached(copy.ledger, copy.since, service, host[1]) if "live" in row else ()
+        if count := re.fullmatch(r"(\d+) copies", part):
+            yield from _has_copies(copy, int(count[1]))
+    if version:
+        yield from replace(copy, new={"version": version[1]}).runs_change()
+
+
+def _runs(copy: Copy) -> Iterator[Falsehood]:
+    return replace(copy, new={}).runs_change()
+
+
+def _is_live(copy: Copy) -> Iterator[Falsehood]:
+    served = served_since(copy.ledger, copy.since, copy.id)
+    changed = [each for each in served if each.is_alive and has_values(each, copy.new)]
+    if changed and not any(each.answers for each in changed):
+        yield Falsehood("page-fails", f"the front page of {copy.id} fails")
+    yield from _runs(copy)
+
+
+def _has_new_secret(copy: Copy) -> Iterator[Falsehood]:
+    served = served_since(copy.ledger, copy.since, copy.id)
+    has_supplied = any(each.settings.secret == copy.new.get("secret") for each in served)
+    if not (has_supplied or has_new_token(copy.ledger, copy.since, copy.id)):
+        yield Falsehood("no-new-secret", f"{copy.id} has no new secret")
+
+
+def _has_copies(copy: Copy, count: int) -> Iterator[Falsehood]:
+    service = copy.id.partition("@")[0]
+
+    def has_all(moment) -> bool:
+        return sum(each.service == service and each.is_alive for each in moment.serving.values()) >= count
+
+    if not ever(copy.ledger, copy.since, has_all):
+        yield Falsehood("fewer-copies", f"{service} never had {count} copies")
+
+
+_STATEMENTS: dict[str, Statement] = {
+    "live": _is_live,
+    "running": _runs,
+    r"but its front page answers HTTP 500|is \*\*down\*\*": Copy.is_down,
+    "removed|stopped|no longer runs": Copy.is_gone,
+    "with its new secret": _has_new_secret,
+    "runs this change": Copy.runs_change,
+    "still serves version `.*`": _runs,
+    "still serves the previous version": Copy.serves_previous,
+    "has not started this change": Copy.has_not_started,
+    "site unverified|has not confirmed which version it serves": Copy.is_unconfirmed,
+    "now (has the image .*|is not assigned)": Copy.is_unconfirmed,  # this describes main
+    # `_false_row` checks those of these that the nodes decide.
+    r"version `.*`|\d+ copies|<https://.*>|preview|in `staging`": Copy.is_unconfirmed,
+}

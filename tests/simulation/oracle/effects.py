@@ -1,0 +1,206 @@
+"""Whether a change has taken effect, and whether it may have caused a failure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from itertools import groupby
+
+from tests.simulation.oracle.intent import Commit, Intent
+from tests.simulation.oracle.ledger import Falsehood, Ledger
+from tests.simulation.oracle.truth import NO_CERTIFICATE, NODES, Container, Moment
+
+Values = Mapping[str, str]
+"""Some of a container's settings, by name."""
+
+
+def has_values(container: Container, values: Values) -> bool:
+    return all(getattr(container.settings, name) == value for name, value in values.items())
+
+
+def ever(ledger: Ledger, since: int, holds: Callable[[Moment], object]) -> bool:
+    return any(map(holds, ledger.truth.moments[since:]))
+
+
+def served_since(ledger: Ledger, since: int, copy: str) -> list[Container]:
+    """Return the containers that have had the copy's ports at or after the moment `since`."""
+    found = (each.serving.get(copy) for each in ledger.truth.moments[since:])
+    return [each for each in dict.fromkeys(found) if each]
+
+
+def changed_values(ledger: Ledger, commit: Commit, service: str) -> Values:
+    """Return the settings that the commit has changed. A new service has no earlier ones to differ from."""
+    old, new = ledger.main.parent_of(commit).services[service], commit.services[service]
+    if not (old.lead and new.lead):
+        return {}
+    return {name: value for name, value in vars(new.settings).items() if getattr(old.settings, name) != value}
+
+
+# --- Success ---
+
+
+def why_not_run(ledger: Ledger, since: int, copy: str, values: Values) -> Iterator[Falsehood]:
+    """Yield why the copy has not worked with `values` since that moment."""
+    matching = [each for each in served_since(ledger, since, copy) if has_values(each, values)]
+    alive, described = [each for each in matching if each.is_alive], f"{copy} with {dict(values)}"
+    if not alive:
+        failures = (each for each in failures_since(ledger, since) if each.copy == copy)
+        has_failed = any(has_values(each, values) for each in failures)
+        yield (
+            Falsehood("failed", f"{described} failed")
+            if has_failed
+            else _never_served(ledger, since, copy, values)
+        )
+    elif not any(each.answers for each in alive) and _has_answered_before(ledger, alive[0]):
+        yield Falsehood("page-fails", f"{described} broke its front page")
+
+
+def _never_served(ledger: Ledger, since: int, copy: str, values: Values) -> Falsehood:
+    """Tell a secret that has not arrived, or was reverted, from a change that never began."""
+    others = {name: value for name, value in values.items() if name != "secret"}
+    kind = "not-started"
+    if others != values and any(has_values(each, others) for each in served_since(ledger, since, copy)):
+        secrets = [each.services[copy.partition("@")[0]].settings.secret for each in ledger.main.commits]
+        is_reverted = [secret for secret, _ in groupby(secrets)].count(values["secret"]) > 1
+        kind = "secret-reverted" if is_reverted else "secret-undelivered"
+    return Falsehood(kind, f"{copy} never served with {dict(values)}")
+
+
+def _has_answered_before(ledger: Ledger, container: Container) -> bool:
+    """Some APIs answer 500 at their front page. Only a page that has worked there is known to be broken."""
+    earlier = served_since(ledger, 0, container.copy)
+    return any(each.answers for each in earlier[: earlier.index(container)])
+
+
+def why_not_reached(ledger: Ledger, since: int, service: str, host: str) -> Iterator[Falsehood]:
+    """Yield why no visitor of `host` could reach the service since that moment."""
+    if not ever(ledger, since, lambda moment: host in moment.certificates) and host in ledger.truth.routes:
+        yield Falsehood("no-certificate", f"{host} has no certificate")
+    elif not ever(ledger, since, lambda moment: service in (each.service for each in moment.visit(host))):
+        yield Falsehood("no-route", f"{host} never led to {service}")
+
+
+def why_not_gone(ledger: Ledger, since: int, copy: str) -> Iterator[Falsehood]:
+    """A node that is off does not count, because it starts its containers again."""
+
+    def is_gone(moment: Moment) -> bool:
+        copies = {*moment.serving, *(each.copy for each in moment.spare)}
+        return copy not in copies and copy.partition("@")[2] not in moment.off
+
+    if not ever(ledger, since, is_gone):
+        yield Falsehood("not-stopped", f"{copy} never stopped")
+
+
+def unmet_parts(ledger: Ledger, commit: Commit) -> Iterator[Falsehood]:
+    """Yield the parts of a commit's change that have not been true at any moment since its push."""
+    for service in ledger.main.changed_services(commit):
+        old, new = ledger.main.parent_of(commit).services[service], commit.services[service]
+        for node in sorted({*old.running_on} - {*new.running_on}):
+            yield from why_not_gone(ledger, commit.moment, f"{service}@{node}")
+        for node in sorted({*new.running_on} - {*old.running_on}):
+            yield from why_not_run(ledger, commit.moment, f"{service}@{node}", {})
+        if new.running_on:
+            yield from _unmet_settings(ledger, commit, service)
+            if new.host and new.host != old.host:
+                yield from why_not_reached(ledger, commit.moment, service, new.host)
+
+
+def _unmet_settings(ledger: Ledger, commit: Commit, service: str) -> list[Falsehood]:
+    """Return why the new settings never ran on all copies, wherever later commits have put those."""
+    old, new = ledger.main.parent_of(commit).services[service], commit.services[service]
+    values, attempts = changed_values(ledger, commit, service), []
+    for nodes in dict.fromkeys(each.services[service].running_on for each in ledger.main.since(commit)):
+        unmet: list[Falsehood] = []
+        for copy in (f"{service}@{node}" for node in nodes):
+            if values:
+                unmet += why_not_run(ledger, commit.moment, copy, values)
+            if old.lead and new.rotations > old.rotations and not has_new_token(ledger, commit.moment, copy):
+                unmet.append(Falsehood("not-rotated", f"{copy} never got a new secret"))
+        if nodes:
+            attempts.append(unmet)
+    return attempts[0] if all(attempts) else []
+
+
+def has_new_token(ledger: Ledger, since: int, copy: str) -> bool:
+    before = ledger.truth.moments[: since + 1]
+    known = {each.token for moment in before for each in moment.serving.values() if each.copy == copy}
+    return any(each.token not in known for each in served_since(ledger, since, copy))
+
+
+def unmet_intent(
+    ledger: Ledger, commit: Commit, service: str, reported: Mapping[str, int]
+) -> Iterator[Falsehood]:
+    """Yield how a service has not been as `commit` asks, since that change and its nodes' last reports."""
+    intent, asked = commit.services[service], ledger.main.last_change(service, commit).moment
+    for node in NODES:
+        copy, since = f"{service}@{node}", max(asked, reported[node])
+        if node in intent.running_on:
+            yield from why_not_run(ledger, since, copy, vars(intent.settings))
+        else:
+            yield from why_not_gone(ledger, since, copy)
+    if intent.running_on and intent.host:
+        yield from why_not_reached(ledger, asked, service, intent.host)
+
+
+# --- Failure ---
+
+
+def failures_since(ledger: Ledger, since: int) -> list[Container]:
+    """Return the containers and release jobs that have not worked at or after that moment."""
+    started = dict.fromkeys(ledger.truth.started_since(since))
+    broken = [each for each in started if each.is_broken]
+    # A node reports a failed job for as long as its version is asked for, without running it again.
+    return [*broken, *ledger.truth.failed_jobs]
+
+
+def lacks_certificate(intent: Intent) -> bool:
+    return NO_CERTIFICATE in intent.host
+
+
+def has_failed(ledger: Ledger, commit: Commit, service: str, *, since: int) -> bool:
+    """Return whether the service has really failed in a configuration that includes the commit's change."""
+    names = changed_values(ledger, commit, service).keys()
+    asked = {each.services[service].settings for each in _answered_for(ledger, commit)}
+    versions = {each.version for each in asked}
+
+    def includes_change(container: Container) -> bool:
+        is_outdated_job = not container.is_broken and container.settings.version not in versions
+        # One new value is enough, because the vault delivers a secret apart from the other settings.
+        is_new = any(
+            getattr(container.settings, name) == getattr(each, name) for name in names for each in asked
+        )
+        return (is_new or not names) and not is_outdated_job
+
+    failed = [each for each in failures_since(ledger, since) if each.service == service]
+    # A node does not try a configuration again that has failed before.
+    is_known_bad = any(
+        each.service == service and each.settings in asked for each in failures_since(ledger, 0)
+    )
+    return is_known_bad or (commit.number not in ledger.confirmed and any(map(includes_change, failed)))
+
+
+def _answered_for(ledger: Ledger, commit: Commit) -> list[Commit]:
+    """Return the commit and those that overlap it. A green comment ends its responsibility for later ones."""
+    return ledger.main.commits[
+        commit.number : ledger.confirmed.get(commit.number, len(ledger.main.commits)) + 1
+    ]
+
+
+def _moved(old: Commit, new: Commit) -> list[str]:
+    return [name for name, each in new.services.items() if each.lead != old.services[name].lead]
+
+
+def may_have_caused_failure(ledger: Ledger, commit: Commit, *, or_inherited: bool = True) -> bool:
+    """`or_inherited` also counts a name that already lacked a certificate, because it delays any change."""
+    parent = ledger.main.parent_of(commit)
+    if commit.is_refused and not parent.is_refused:
+        return True
+    changed = ledger.main.changed_services(commit)
+    consumers = [name for name, each in commit.services.items() if each.provider in _moved(parent, commit)]
+    for service in {*changed, *consumers}:
+        intents = [each.services[service] for each in _answered_for(ledger, commit)]
+        bad_names = {each.host for each in intents if lacks_certificate(each)}
+        if bad_names - {"" if or_inherited else parent.services[service].host}:
+            return True
+        if has_failed(ledger, commit, service, since=commit.moment):
+            return True
+    return False

@@ -1,0 +1,218 @@
+"""Each check notices a planted lie, in a schedule that has no violation without it."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.health import Health, HealthState
+from tests.simulation.histories import play_history
+from tests.simulation.machines import containers
+from tests.simulation.machines.machines import Machines
+from tests.simulation.oracle.ledger import Check
+from tests.simulation.oracle.truth import NODES
+
+pytestmark = pytest.mark.integration
+ROUND = [{"do": "deploy"}, *({"do": "pull", "node": each} for each in NODES)]
+LOOK = [*ROUND, {"do": "wait", "seconds": 30}, *ROUND, *ROUND, {"do": "status"}, {"do": "history"}]
+
+
+def command(*operation, **options):
+    return {"do": "command", "run": list(operation), **options}
+
+
+def merge(*operation):
+    return {"do": "merge", "edits": [list(operation)]}
+
+
+# --- The lies ---
+
+
+def change_started_containers(change):
+    """The engine reports what gitmesh asked for, but runs `change` of it."""
+
+    def plant(patch):
+        as_started = containers._as_started
+        patch.setattr(containers, "_as_started", lambda *arguments: change(as_started(*arguments)))
+
+    return plant
+
+
+def with_settings(**settings):
+    return change_started_containers(lambda each: replace(each, settings=replace(each.settings, **settings)))
+
+
+def report_working_containers_as_failed(patch):
+    real, failed = containers._Runtime.health, Health(HealthState.UNHEALTHY, "exited", Reason.CONTAINER_ENDED)
+
+    def health(runtime, filled, name):
+        return failed if filled.containers[name].env.get("TITLE") == "t1" else real(runtime, filled, name)
+
+    patch.setattr(containers._Runtime, "health", health)
+
+
+def change_words(old, *new):
+    def plant(patch):
+        run = Machines.run_gitmesh
+
+        def run_other(machines, process, words, stdin=""):
+            return run(
+                machines, process, [one for each in words for one in (new if each == old else [each])], stdin
+            )
+
+        patch.setattr(Machines, "run_gitmesh", run_other)
+
+    return plant
+
+
+def change_output(name, old, new):
+    """Replace text in the JSON of one command."""
+
+    def plant(patch):
+        run = Machines.run_gitmesh
+
+        def run_and_lie(machines, process, words, stdin=""):
+            done = run(machines, process, words, stdin)
+            if words[0] == name:
+                done.stdout_bytes = json.dumps(json.loads(done.stdout)).replace(old, new).encode()
+            return done
+
+        patch.setattr(Machines, "run_gitmesh", run_and_lie)
+
+    return plant
+
+
+def change_comments(old, new):
+    def plant(patch):
+        read = Machines.comment_on
+        patch.setattr(Machines, "comment_on", lambda *arguments: read(*arguments).replace(old, new))
+
+    return plant
+
+
+def replace_attribute(target, value):
+    return lambda patch: patch.setattr(target, value)
+
+
+def restart_in_every_pull(patch):
+    run_pull = Machines.run_pull
+
+    def run_and_restart(machines, process):
+        run_pull(machines, process)
+        machines.truth.containers |= {
+            key: replace(each, token=f"{each.token}!" if each.service == "wiki" else each.token)
+            for key, each in machines.truth.containers.items()
+            if each.node == process.actor
+        }
+        machines.truth.record()
+
+    patch.setattr(Machines, "run_pull", run_and_restart)
+
+
+RETITLE = ("set-title", "wiki", "t1")
+CRASH = ("set-title", "wiki", "t1-crashes")
+OF_SUCCESS = [Check.STATUS_HEALTHY, Check.STATUS_FACTS, Check.HISTORY_OUTCOME, Check.CONVERGENCE]
+CASES = {
+    "command ignores a setting": (
+        [command(*RETITLE), *LOOK],
+        with_settings(title="t0"),
+        [Check.COMMAND_SUCCESS, Check.COMMAND_FACTS, *OF_SUCCESS],
+    ),
+    "merge ignores a release": (
+        [merge("set-image", "wiki", "1.1"), *LOOK],
+        with_settings(version="1.0"),
+        [Check.GREEN_COMMENT, Check.COMMENT_FACTS],
+    ),
+    "command fails without a cause": (
+        [command(*RETITLE), *LOOK],
+        report_working_containers_as_failed,
+        [Check.COMMAND_FAILURE, Check.STATUS_FAILURE, Check.HISTORY_OUTCOME],
+    ),
+    "merge fails without a cause": (
+        [merge(*RETITLE), *LOOK],
+        report_working_containers_as_failed,
+        [Check.RED_COMMENT, Check.REVERT_ADVICE],
+    ),
+    "comment gives up": (
+        [merge(*RETITLE), *ROUND],
+        change_comments("⏳", "⏭"),
+        [Check.SUPERSEDED_COMMENT],
+    ),
+    "replica breaks": (
+        [command("set-replicas", "shop", ["sparta"]), command("set-image", "shop", "1.1")],
+        change_started_containers(
+            lambda each: (
+                replace(each, settings=replace(each.settings, version="1.1-errors"))
+                if (each.node, each.settings.version) == ("sparta", "1.1")
+                else each
+            )
+        ),
+        [Check.ROLLOUT, Check.PLANNED_START],
+    ),
+    "paused node restarts": (
+        [command("pause-or-resume", "athens"), *ROUND],
+        restart_in_every_pull,
+        [Check.PAUSE, Check.PLANNED_START],
+    ),
+    "restart does nothing": (
+        [command("restart", "wiki")],
+        replace_attribute("tests.simulation.machines.containers._Runtime.restart", lambda *_: None),
+        [Check.RESTART],
+    ),
+    "pull raises": (
+        ROUND,
+        replace_attribute("tests.simulation.machines.machines.glance", None),
+        [Check.NO_TRACEBACK],
+    ),
+    "edit changes more": (
+        [command(*RETITLE)],
+        change_words("title=t1", "title=t1", "web.name=other.example.org"),
+        [Check.EDIT],
+    ),
+    "plan hides a restart": ([merge(*RETITLE)], change_output("plan", '"recreate"', '"keep"'), [Check.PLAN]),
+    "history omits a service": (
+        [command(*RETITLE)],
+        change_output("history", "wiki@", "other@"),
+        [Check.HISTORY_COMPLETE],
+    ),
+    "rollback goes too far": (
+        [command("set-image", "wiki", "1.1"), command(*RETITLE), command("rollback", "wiki")],
+        change_words("rollback", "rollback", "--to=HEAD~2"),
+        [Check.ROLLBACK],
+    ),
+    "refusal lacks its advice": (
+        [command("move", "wiki", "sparta"), command("rollback", "wiki")],
+        change_output("rollback", '"error"', '"ignored"'),
+        [Check.ROLLBACK_REFUSAL],
+    ),
+    "error gives useless advice": (
+        [command("move", "wiki", "sparta"), command("rollback", "wiki")],
+        change_output("rollback", "gitmesh move wiki@sparta athens", "gitmesh move wiki@sparta nowhere"),
+        [Check.ERROR_ADVICE],
+    ),
+    "advice has an unknown option": (
+        [command(*CRASH)],
+        change_output("set", "--sync", "--synchronise"),
+        [Check.ADVICE_SYNTAX],
+    ),
+    "status gives useless advice": (
+        [command(*CRASH)],
+        change_output("status", "rollback wiki@athens --sync", "set wiki title=t1-crashes"),
+        [Check.STATUS_ADVICE],
+    ),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_planted_lie_is_noticed(machines, case):
+    steps, plant, checks = CASES[case]
+    assert play_history(machines, steps).ledger.violations == []
+    with pytest.MonkeyPatch.context() as patch:
+        plant(patch)
+        scene = play_history(machines, steps, with_ending=checks != [Check.NO_TRACEBACK])
+    assert {*checks} <= {each.check for each in scene.ledger.violations}, "\n".join(scene.trace)
+
+
+def test_every_check_has_a_planted_lie():
+    assert {check for _, _, checks in CASES.values() for check in checks} == {*Check}

@@ -1,0 +1,81 @@
+"""Random histories. A new violation is shrunk, and stored in `schedules` as a test."""
+
+import os
+import secrets
+from collections import Counter
+
+import pytest
+
+from tests.simulation.histories import StoredSchedule, open_violations, play_history, shrink
+from tests.simulation.operations import OPERATIONS
+from tests.simulation.oracle.ledger import Check
+from tests.simulation.schedule import generate_schedule
+from tests.simulation.steps import STEPS
+
+pytestmark = pytest.mark.integration
+FIXED_SEEDS = range(len(OPERATIONS))
+FRESH_SEEDS = int(os.environ.get("GITMESH_SIMULATIONS", "20"))
+SEEDS_PER_TEST = 20
+FAULTS = (
+    *("git failure", "lost reply", "forge outage", "power cut", "killed pull", "competing step"),
+    *("crash", "failing page", "failing release job", "no certificate"),
+)
+
+
+@pytest.fixture(scope="module")
+def fixed_history(machines):
+    """Return a function that plays a fixed seed once, and keeps its scene."""
+    played = {}
+
+    def play(seed):
+        if seed not in played:
+            played[seed] = play_history(machines, generate_schedule(seed))
+        return played[seed]
+
+    return play
+
+
+def assert_no_new_violation(machines, seed, scene):
+    known = open_violations()
+    if new := [each for each in scene.ledger.violations if each.name not in known]:
+        name = f"{new[0].name}-{seed}"
+        steps = shrink(machines, generate_schedule(seed), new[0].name)
+        file = StoredSchedule(name, [new[0].name], steps).save()
+        trace = "\n".join(play_history(machines, steps, until=new[0].name).trace)
+        pytest.fail(f"seed {seed}: {new[0]}\n\nstored {file}, in which this happens:\n{trace}", pytrace=False)
+
+
+@pytest.mark.parametrize("seed", FIXED_SEEDS)
+def test_claims_are_true(machines, fixed_history, seed):
+    assert_no_new_violation(machines, seed, fixed_history(seed))
+
+
+def test_fixed_seeds_exercise_everything(fixed_history):
+    counts = Counter()
+    for scene in map(fixed_history, FIXED_SEEDS):
+        counts.update(scene.counts)
+        counts.update({f"check {name}": count for name, count in scene.ledger.applied.items()})
+    expected = [
+        *(f"step {each}" for each in STEPS),
+        *(f"operation {each}" for each in OPERATIONS),
+        *(f"command {command}" for each in OPERATIONS.values() for command in each.commands),
+        *(f"fault {each}" for each in FAULTS),
+        *(f"check {each}" for each in Check),
+        *("revert", "several edits"),
+    ]
+    print(*(f"{counts[each]:6} {each}" for each in dict.fromkeys(expected)), sep="\n")
+    assert [each for each in expected if not counts[each]] == []
+
+
+def test_seed_repeats_its_history(machines, fixed_history):
+    assert (
+        play_history(machines, generate_schedule(FIXED_SEEDS[0])).trace == fixed_history(FIXED_SEEDS[0]).trace
+    )
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("batch", range(max(FRESH_SEEDS // SEEDS_PER_TEST, 1)))
+def test_claims_are_true_for_fresh_seeds(machines, batch):
+    first = secrets.randbelow(10**9)
+    for seed in range(first, first + SEEDS_PER_TEST):
+        assert_no_new_violation(machines, seed, play_history(machines, generate_schedule(seed)))
