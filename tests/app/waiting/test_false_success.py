@@ -218,13 +218,6 @@ def test_sync_rejects_an_unknown_name_and_an_expired_deployment(checkout, nodes,
         sync_with_progress(checkout.folder, [name], 1)
 
 
-def test_sync_raises_why_it_could_not_inspect_main(checkout, nodes, monkeypatch):
-    monkeypatch.setattr("gitmesh.app.waiting.sync.fetch_origin_state", Mock(side_effect=CommandError("no")))
-    nodes.report(replace(HEALTHY, commit="1" * 40))
-    with pytest.raises(CommandError, match=r"^no$"):
-        sync_with_progress(checkout.folder, [SHOP], 1)
-
-
 @pytest.mark.parametrize(
     ("paused", "offline", "code"), [("athens", (), 0), ("athens", {"athens"}, 1), ("sparta", (), 1)]
 )

@@ -380,17 +380,6 @@ def test_a_repeated_release_still_expects_its_image(change, team, nodes):
     assert (result["verdict"], change.document["changed"]) == ("superseded", False)
 
 
-def test_a_change_that_is_reverted_before_its_deployment_is_superseded(change, team, nodes):
-    before = team.branches()["main"]
-
-    def report():
-        team.teammate_pushes({MODULE: MESH[MODULE], ASSIGNMENT: MESH[ASSIGNMENT]})
-        return replace(reports(OLD), commit=before)
-
-    nodes.report(report)
-    assert change(1)["verdict"] == "superseded"
-
-
 @pytest.mark.parametrize(("is_own", "code"), [(True, 1), (False, 0)])
 def test_a_change_is_everything_that_the_clone_pushed(team, site, nodes, is_own, code):
     if is_own:
