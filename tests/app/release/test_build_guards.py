@@ -173,7 +173,8 @@ def workflow_request(source, monkeypatch):
     return Mock(service=service, source=source, build_words=lambda _: ["."], engine=None, is_confirmed=False)
 
 
-def test_an_edited_workflow_is_replaced_only_with_consent(workflow_request):
+def test_an_edited_workflow_is_replaced_only_with_consent(workflow_request, source):
+    source.dockerfile.write_text("FROM scratch\n")
     file = workflow.write_workflow(workflow_request, "github").file
     file.write_text("edited")
     with pytest.raises(UsageError):
