@@ -31,7 +31,7 @@ class Request:
 
 @dataclass(frozen=True)
 class Operation:
-    """`arguments` names the kinds of values that a schedule draws for it: see `schedule.Dice`."""
+    """`arguments` names the kinds of values that a schedule draws for it: see `Dice` in schedule.py."""
 
     name: str
     request: Callable[..., Request | None]
