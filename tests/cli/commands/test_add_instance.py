@@ -21,6 +21,7 @@ def edit(world, *words):
 
 def test_bundled_module_is_copied_for_an_instance(world):
     git(world.mesh, "rm", "-rq", "--ignore-unmatch", "modules/umami", "assignments/*/umami.yaml")
+    world.edit("assignments/athens/gitea.yaml", ["uses"], [])
     prepare(world)
     add(world, "umami", "--instance", "visits", *ON_ATHENS)
     add(world, "visits", "--yes")
@@ -41,6 +42,7 @@ def test_unusable_name_writes_nothing(world):
 @pytest.mark.parametrize("node", ["athens", "sparta"])
 def test_second_provider_takes_no_consumer_or_seat(world, node):
     world.write("assignments/athens/umami.yaml", "values: {web.name: umami.example.org}\n")
+    world.edit("assignments/athens/gitea.yaml", ["pins", "stats"], "umami@sparta")
     prepare(world)
     before = committed(world)
     add(world, "postgres", "--instance", "reports", "--node", node, "--yes")
