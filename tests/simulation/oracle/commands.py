@@ -15,6 +15,7 @@ from tests.simulation.oracle.effects import (
     may_have_caused_failure,
     unmet_intent,
     unmet_parts,
+    was_off,
 )
 from tests.simulation.oracle.intent import PREVIEW, SERVICES, Commit
 from tests.simulation.oracle.ledger import Check, Falsehood, Ledger
@@ -134,6 +135,10 @@ def _unfounded_failure(ledger: Ledger, ending: Ending) -> Iterator[Falsehood]:
     if commit and wait.get("verdict") == "superseded":
         yield from why_not_superseded(ledger, commit)
         return
+    if wait.get("verdict") == "superseded":
+        if ending.words[0] == "sync":  # any other command asks for something, even if main has it already
+            yield Falsehood("nothing-pushed", "it has pushed no change that could be replaced")
+        return
     if not (commit or wait) and ledger.main.tip is not ending.base:
         return  # it has lost a race with a teammate's edit
     if ending.words[0] in ("restart", "resume") and not (commit or wait) and _lacks_a_copy(ledger, ending):
@@ -141,6 +146,9 @@ def _unfounded_failure(ledger: Ledger, ending: Ending) -> Iterator[Falsehood]:
     broken = {each.service for each in failures_since(ledger, ending.moment)}
     broken.update(name for name in SERVICES if has_failed(ledger, ending.base, name, since=0))
     broken.update(name for name, each in ledger.main.tip.services.items() if lacks_certificate(each))
+    if ending.words[0] == "sync":
+        errors = (each["subject"] for each in wait.get("unmet", ()) if each["kind"] == "site-error")
+        broken.update(each for each in errors if was_off(ledger, ending.moment, each))
     if not broken:
         yield Falsehood("nothing-failed", f"nothing has failed: {problems}")
     elif commit and ending.words[0] != "sync":  # `sync` answers for the whole mesh

@@ -152,6 +152,10 @@ def failures_since(ledger: Ledger, since: int) -> list[Container]:
     return [*broken, *ledger.truth.failed_jobs]
 
 
+def was_off(ledger: Ledger, since: int, copy: str) -> bool:
+    return ever(ledger, since, lambda moment: copy.partition("@")[2] in moment.off)
+
+
 def lacks_certificate(intent: Intent) -> bool:
     return NO_CERTIFICATE in intent.host
 

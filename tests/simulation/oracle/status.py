@@ -12,6 +12,7 @@ from tests.simulation.oracle.effects import (
     has_failed,
     lacks_certificate,
     unmet_intent,
+    was_off,
     why_not_run,
 )
 from tests.simulation.oracle.intent import SERVICES, Commit
@@ -75,6 +76,8 @@ def _false_failure(ledger: Ledger, cause: dict) -> Iterator[Falsehood]:
         failed.add("caddy")
     if any(each.is_refused for each in commits):
         failed.add("main")
+    if cause["reason"] == "site-failing" and was_off(ledger, 0, cause["subject"]):
+        failed.add(subject)
     if subject not in failed and not names_outage(ledger, json.dumps(cause), 0, or_idle_node=True):
         yield Falsehood("nothing-failed", f"{cause['subject']} has never failed")
 
