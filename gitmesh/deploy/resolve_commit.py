@@ -32,7 +32,7 @@ def resolve_commit(mesh: Mesh, record: Record, files: Mapping[str, bytes], *, is
 
     try:
         resolution = resolve(mesh, record)
-    except Exception as error:
+    except Exception as error:  # a fault in gitmesh must refuse one commit, not stop the controller
         refusals = (internal_error_refusal(error),)
         return Resolution(
             mesh=mesh, bindings={}, secrets={}, holders={}, record=record, refusals=refusals, complete=False
@@ -54,6 +54,6 @@ def compose_or_refuse(
         return (build or build_deploy_files)(resolution, files), ()
     except (RepoError, OSError):
         raise  # the commit is not at fault
-    except Exception as error:
+    except Exception as error:  # any other error would recur in every run, so the commit is refused
         texts = error.texts if isinstance(error, NotCanonicalError) else ()
         return {}, tuple(normal_form_refusals(files, texts)) or (internal_error_refusal(error),)

@@ -136,7 +136,7 @@ def test_every_place_deploys_or_refuses_arbitrary_values() -> None:
                 value = "".join(chance.choices(FRAGMENTS, k=chance.randint(1, 3))) if number else DECOMPOSED
             try:
                 refusals = deploy_or_refuse(mesh, place, value)
-            except Exception as error:
+            except Exception as error:  # any error is a finding, and all are listed
                 failures.append(f"{name} in {place.file}: {value!a:.60}: {error!r:.300}")
                 continue
             if is_valid and value == DECOMPOSED and Code.YAML_SCALAR in {each.code for each in refusals}:

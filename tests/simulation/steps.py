@@ -31,7 +31,7 @@ def play_step(scene: Scene, step: dict) -> None:
         errors = []
         try:
             STEPS[step["do"]](scene, **options)
-        except Exception as error:
+        except Exception as error:  # a traceback is a violation, which can then be shrunk
             errors.append(Falsehood(type(error).__name__, traceback.format_exc(-6)))
         ledger.judge(Check.NO_TRACEBACK, f"`{step['do']}` ran", errors)
         scene.report_news()

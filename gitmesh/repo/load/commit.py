@@ -136,7 +136,7 @@ def load_or_refuse(
             mesh, refused = load(files, cache, unread)
         except _FileLoadError as failure:
             suspects, refusal = {failure.file}, internal_error_refusal(failure.error, failure.file)
-        except Exception as error:
+        except Exception as error:  # the last deployment must still be renewed
             suspects = {each for each in files if not each.startswith(_NEEDED_TO_RENEW)} or set(files)
             refusal = internal_error_refusal(error)
             if not suspects:
@@ -193,7 +193,7 @@ class _CommitLoader:
                 result = build()
             except _FileLoadError:
                 raise
-            except Exception as error:
+            except Exception as error:  # the refusal must name the file
                 raise _FileLoadError(file, error) from error
             if len(self.refusals) == refused:
                 self.cache.loaded[key] = result
