@@ -12,6 +12,7 @@ from gitmesh.core.data.confirmations import (
     removed_replica_facts,
     unconfirmed_moves,
 )
+from gitmesh.core.data.old_copies import replacement_facts
 from gitmesh.core.data.receipts import receipt_of, receipts_among
 from gitmesh.core.data.removed_backups import backup_purges
 from gitmesh.core.model import size_limits
@@ -46,7 +47,8 @@ def with_reports(origin: Origin, remote_state: RemoteState) -> RemoteState:
     asked = {*first, *map(node_of, (*moving, *left, *left.values(), *upgrades.values())), *purging.values()}
     asked |= {node for each in record.transfers.values() for node in each.spec.data_nodes}
     finals = {ids[0]: node_of(record.orphans[ids[0]].assignment) for ids in record.final_points.values()}
-    asked.update(finals.values())
+    replacing = {id_: entry for id_, entry in record.assignments.items() if entry.replacing}
+    asked.update(finals.values(), map(node_of, replacing))
     former_leads, removed = former_lead_facts(record), removed_replica_facts(record)
     asked.update(map(node_of, (*former_leads.values(), *removed.values())))
     try:
@@ -84,6 +86,9 @@ def with_reports(origin: Origin, remote_state: RemoteState) -> RemoteState:
         fact for fact, id_ in former_leads.items() if _has_no_jobs(found.get(node_of(id_)), head, id_)
     )
     confirmed.update(new_receipts(record, found, known))
+    for id_, entry in replacing.items():
+        if _is_reported_healthy(found, head, f"{id_}.{min(entry.replacing)}"):
+            confirmed.update(replacement_facts(id_, entry, found[node_of(id_)].orphans))
     confirmed.update(saved_fact(id_) for id_, node in finals.items() if _has_saved(found.get(node), id_))
     return replace(remote_state, reports=found, confirmed=_fit_size_limit(confirmed), time=time)
 

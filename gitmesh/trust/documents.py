@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.condition import Condition
+from gitmesh.core.model.confirmation import Confirmations
 from gitmesh.core.model.frozen_text import parse_purged, purged_message
 from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.isolation import BlockedConnection
@@ -464,6 +465,7 @@ class Report(Struct, frozen=True):
     - `restarts`: the recent restarts that nobody requested, by assignment and container.
     - `replicas`: the replicas that have no job installed or running.
     - `serving`: the assignments with healthy containers behind their ports, if the pull checked them.
+    - `confirmed`: the revisions that the node runs and routes, since format 0.7.0.
     """
 
     KIND: ClassVar[DocumentKind] = DocumentKind.REPORT
@@ -499,6 +501,7 @@ class Report(Struct, frozen=True):
     restarts: Mapping[AssignmentId, Mapping[Name, RestartTally]] | None = None
     replicas: tuple[AssignmentId, ...] | None = None
     serving: tuple[AssignmentId, ...] | None = None
+    confirmed: Confirmations | None = None
 
     def works(self, assignment: str) -> bool:
         """Return whether `assignment` runs as declared, with nothing awaited and no failed login."""

@@ -89,7 +89,7 @@ Confirmed = Annotated[
     str,
     Matches(
         r"o[1-9][0-9]{0,15}(:saved)?"
-        r"|[a-z0-9-]{1,63}@[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63}|:not-started|:removed|:no-jobs)?"
+        r"|[a-z0-9-]{1,63}@[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63}(:kept=[01]?)?|:not-started|:removed|:no-jobs)?"
         r"|[a-z0-9_-]{1,40}:(cancelled|done(,[a-z0-9-]{1,63}=[0-9]{1,16})*)|backups\.[a-z0-9-]{1,63}",
         "module@node, module@node.requirement, module@node:FACT, an orphan's id or a receipt",
     ),

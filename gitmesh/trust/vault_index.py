@@ -18,6 +18,7 @@ from gitmesh.trust.keys import SigningKey
 
 INDEX = "index.json"
 """The index's file name in a node's `sealed` ref."""
+OUTDATED = "outdated"
 INDEX_PARTS = parts.Layout("sealed/index", lambda _: iter([parts.Table(("secrets",), required=True)]))
 
 
@@ -51,7 +52,8 @@ class IndexSecret(Struct, frozen=True):
 
     `by` is the provider that accepts the current value; after a re-pin it temporarily differs from the
     declared provider (D9). `key` is set for the node whose service uses the secret as a key. `made` is the
-    value's creation time, since format 0.4.0.
+    value's creation time, since format 0.4.0. `accepted` is the deployed `secret_version` that the newest
+    value fulfils, or `OUTDATED`, since format 0.7.0.
     """
 
     slot: Slot
@@ -62,10 +64,19 @@ class IndexSecret(Struct, frozen=True):
     since: Time | None = None
     key: KeyOrigin | None = None
     made: Time | None = None
+    accepted: Word | None = None
+
+
+class RejectedSecret(Struct, frozen=True):
+    """Why the vault does not accept the supplied file that has this `secret_version` (format 0.7.0)."""
+
+    version: Word
+    why: str
+    since: Time
 
 
 class VaultIndex(Struct, frozen=True):
-    """The values that the vault has sealed for one node: `index.json`."""
+    """The values that the vault has sealed for one node, and the files that it rejects: `index.json`."""
 
     KIND: ClassVar[DocumentKind] = DocumentKind.VAULT_INDEX
     mesh: MeshId
@@ -75,6 +86,7 @@ class VaultIndex(Struct, frozen=True):
     seq: Count
     approval_seq: Count
     secrets: Mapping[SecretId, IndexSecret]
+    rejected: Mapping[SecretId, RejectedSecret] | None = None
 
 
 def index_files(index: VaultIndex, key: SigningKey, *, split: bool) -> dict[str, bytes]:

@@ -22,6 +22,8 @@ from gitmesh.trust.secret import Secret
 from gitmesh.vault import sops
 from gitmesh.vault.sops import SopsReadError
 
+_SAME_VALUE = "    # same value as "
+
 
 class HandedFiles(Struct, frozen=True):
     """An approval's handed `files` by name. Each is decrypted once, as it may serve hundreds of nodes (S51).
@@ -100,6 +102,20 @@ def seal_handed(name: str, value: Secret, recipients: Sequence[str]) -> bytes:
     return sops.encrypt(
         Secret(json.dumps({"id": name, "value": sops.value_to_json(value)})), recipients, "yaml"
     )
+
+
+def with_predecessors(blob: bytes, previous: bytes) -> bytes:
+    """Return a re-encrypted file with the digests of the earlier files that had its value.
+
+    They are comments in the metadata, which SOPS and earlier releases ignore.
+    """
+    digests = (*predecessors(previous), canonical.digest(previous))
+    return blob + "".join(f"{_SAME_VALUE}{each}\n" for each in digests).encode()
+
+
+def predecessors(blob: bytes) -> list[str]:
+    lines = blob.decode(errors="replace").splitlines()
+    return [each.removeprefix(_SAME_VALUE) for each in lines if each.startswith(_SAME_VALUE)]
 
 
 def open_handed(name: str, blob: bytes, key_file: Path) -> Secret:

@@ -8,15 +8,17 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from pathlib import Path
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.core.model.codec import encode
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, V0_7, can_read
 from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.revision import secret_version
 from gitmesh.core.model.rotation import Phase, RotationState, SecretVersion, provider_versions, reader_version
 from gitmesh.trust.documents import SealedHeader, SecretRole, Slice, sealed_name
 from gitmesh.trust.envelope import DocumentKind, open_envelope
@@ -25,7 +27,9 @@ from gitmesh.trust.keys import SigningKey, raw_sealing_key
 from gitmesh.trust.seal import seal
 from gitmesh.trust.vault_index import (
     INDEX,
+    OUTDATED,
     IndexSecret,
+    RejectedSecret,
     VaultIndex,
     build_index_entry,
     index_files,
@@ -33,6 +37,7 @@ from gitmesh.trust.vault_index import (
     rotation_state_of,
 )
 from gitmesh.vault.approved_secrets import ApprovedSecrets
+from gitmesh.vault.handed_secrets import hand_again_hint
 from gitmesh.vault.incoming import IncomingConfirms, signed_index
 from gitmesh.vault.state import IndexState, VaultState
 from gitmesh.vault.store_update import StoreUpdate
@@ -185,16 +190,45 @@ class Sealer(Struct, frozen=True):
                 own = self.approved_secrets.secrets[secret].assignment.endswith(f"@{node}")
                 key = self.update.contents.keys.get(secret) if own else None
                 made = self._creation_time(secret)
-                index[secret] = build_index_entry(state.rotation_state, state.by, since, key, made)
+                entry = build_index_entry(state.rotation_state, state.by, since, key, made)
+                index[secret] = replace(entry, accepted=self._accepted_version(secret))
+        rejected = dict(self._rejections(secrets, last.index)) or None
         # A node without secrets would otherwise keep rejecting the index of an earlier vault.
-        if files or last.index is not None or (published and not secrets):
-            files |= self._next_index(node, index, last)
+        if files or rejected or last.index is not None or (published and not secrets):
+            files |= self._next_index(node, index, rejected, last)
         return files
+
+    def _can_publish(self, since: str) -> bool:
+        return can_read(self.approved_secrets.record.formats or FIRST_RELEASE, since)
+
+    def _accepted_version(self, secret: str) -> str | None:
+        spec = self.approved_secrets.secrets[secret]
+        version = secret_version(spec.generation, spec.handed_sha256)
+        return (
+            (version if self.update.has_fulfilled(secret) else OUTDATED) if self._can_publish(V0_7) else None
+        )
+
+    def _rejections(
+        self, secrets: Collection[str], last: VaultIndex | None
+    ) -> Iterator[tuple[str, RejectedSecret]]:
+        waits, earlier = self.update.contents.waits, (last and last.rejected) or {}
+        for secret in secrets if waits and self._can_publish(V0_7) else ():
+            spec = self.approved_secrets.secrets[secret]
+            if spec.handed_sha256 and secret in waits and not self.update.has_fulfilled(secret):
+                version = secret_version(spec.generation, spec.handed_sha256)
+                is_known = secret in earlier and earlier[secret].version == version
+                yield (
+                    secret,
+                    RejectedSecret(
+                        version,
+                        waits[secret].removesuffix(f"; {hand_again_hint(str(spec.handed))}"),
+                        earlier[secret].since if is_known else self.now,
+                    ),
+                )
 
     def _creation_time(self, secret: str) -> int | None:
         """Return when the current value was created, if the mesh's formats can publish that."""
-        is_readable = can_read(self.approved_secrets.record.formats or FIRST_RELEASE, V0_4)
-        return self.update.contents.current[secret].made_at if is_readable else None
+        return self.update.contents.current[secret].made_at if self._can_publish(V0_4) else None
 
     def _versions_for_roles(
         self, secret: str, roles: tuple[SecretRole, ...], state: RotationState, elsewhere: bool
@@ -247,14 +281,19 @@ class Sealer(Struct, frozen=True):
         )
 
     def _next_index(
-        self, node: str, secrets: Mapping[str, IndexSecret], last: _LastSealedFiles
+        self,
+        node: str,
+        secrets: Mapping[str, IndexSecret],
+        rejected: Mapping[str, RejectedSecret] | None,
+        last: _LastSealedFiles,
     ) -> dict[str, bytes]:
         """Return the node's last signed index if its entries are unchanged, otherwise sign the next one."""
         kept = self.state.indexes.get(node)
         seq = kept.seq if kept is not None and kept.epoch == self.approved_secrets.vault.epoch else 0
         split = self.approved_secrets.splits(sum(node_of(each) != node for each in secrets))
         if last.index is not None and last.index.seq >= seq:
-            if last.index.secrets == secrets and bool(parts := index_parts(last.files)) == split:
+            is_same = (last.index.secrets, last.index.rejected) == (secrets, rejected)
+            if is_same and bool(parts := index_parts(last.files)) == split:
                 return {**parts, INDEX: last.files[INDEX]}
             seq = last.index.seq
         index = VaultIndex(
@@ -265,6 +304,7 @@ class Sealer(Struct, frozen=True):
             seq=seq + 1,
             approval_seq=self.approved_secrets.head.approval.seq,
             secrets=secrets,
+            rejected=rejected,
         )
         return index_files(index, self.sign, split=split)
 

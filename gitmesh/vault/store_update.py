@@ -192,6 +192,17 @@ class StoreUpdate:
             return canonical.MAX_INTEGER
         return value.made_at + staggered_max_age(secret, spec.max_age)
 
+    def has_fulfilled(self, secret: str) -> bool:
+        """Return whether an updated secret's newest value is the one that the approval asks for."""
+        spec, values = self._approved_secrets.secrets[secret], self.contents.values.get(secret)
+        if not values:
+            return False
+        newest = max(values.values(), key=lambda each: each.version)
+        if spec.kind is SecretKind.HANDED:
+            return newest.source == spec.handed_sha256
+        is_due = spec.kind is not SecretKind.HASHED and spec.generation > newest.generation
+        return not is_due or self._rotation_driver.is_abandoned(secret)
+
     def _warn_if_replaced(self, secret: str, stored: StoredValue) -> None:
         """Add a remark if a data-bound secret recently changed its value.
 

@@ -117,7 +117,9 @@ def test_node_reports_any_text(world: World, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(
         node_documents,
         "_report_content",
-        lambda newest, bundle, result: content(newest, bundle, replace(result, remarks=remarks)),
+        lambda newest, bundle, result, *rest: content(
+            newest, bundle, replace(result, remarks=remarks), *rest
+        ),
     )
     world.pull("athens", world.pass_time(DAY))
     report = unverified_document(Report, world.files(mailbox_ref("report", "athens"))["report.json"])

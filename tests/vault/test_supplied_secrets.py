@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.secret import Secret
+from gitmesh.trust.vault_index import INDEX
 from gitmesh.vault.handed_secrets import seal_handed
 from tests.vault.helpers import OWN, deploy_handed, hand, sealed_files, sealed_secret_ids, unseal, versions
 from tests.world import World
@@ -25,6 +27,16 @@ def supply_token(world: World, value: str = VALUE) -> bytes:
     return blob
 
 
+def sealed_values(world: World) -> dict[str, dict[str, bytes]]:
+    """Leave out the indexes, which also confirm or reject each supplied file."""
+    return {node: {**files, INDEX: b""} for node, files in sealed_files(world).items()}
+
+
+def rejections(world: World) -> dict:
+    index = sealed_files(world)["athens"][INDEX]
+    return read_unverified(index, DocumentKind.VAULT_INDEX).payload.get("rejected", {})
+
+
 @pytest.mark.rule("C4", "S51")
 @pytest.mark.smoke
 def test_row_51_each_supplied_value_gets_a_new_version(world: World) -> None:
@@ -32,10 +44,10 @@ def test_row_51_each_supplied_value_gets_a_new_version(world: World) -> None:
     world.pull("delphi")
     assert sealed_secret_ids(world, "athens") == OWN
     assert (unseal(world, "athens", TOKEN), versions(world, "athens")[TOKEN]) == (VALUE, 1)
-    before = sealed_files(world)
+    before = sealed_values(world)
     deploy_handed(world, {TOKEN: hand(world, TOKEN, VALUE)})
     world.pull("delphi")
-    assert sealed_files(world) == before, "encrypted anew it is no other value"
+    assert sealed_values(world) == before, "encrypted anew it is no other value"
     deploy_handed(world, {TOKEN: hand(world, TOKEN, NEWER)})
     world.pull("delphi")
     assert (unseal(world, "athens", TOKEN), versions(world, "athens")[TOKEN]) == (NEWER, 2)
@@ -49,16 +61,18 @@ def test_row_51_revert_does_not_restore_an_old_value(world: World) -> None:
     world.pull("delphi")
     deploy_handed(world, {TOKEN: hand(world, TOKEN, NEWER)})
     world.pull("delphi")
-    before = sealed_files(world)
+    before = sealed_values(world)
     hand(world, TOKEN, "", first)
     deploy_handed(world, {TOKEN: first})
     (remark,) = [each for each in world.pull("delphi").remarks if each.startswith(f"{TOKEN}: ")]
     assert "older than the last accepted one" in remark and f"gitmesh hand {TOKEN}" in remark
-    assert sealed_files(world) == before and unseal(world, "athens", TOKEN) == NEWER
+    assert sealed_values(world) == before and unseal(world, "athens", TOKEN) == NEWER
+    assert rejections(world).keys() == {TOKEN}
     # An old value is accepted if it is supplied again.
     deploy_handed(world, {TOKEN: hand(world, TOKEN, VALUE)})
     world.pull("delphi")
     assert (unseal(world, "athens", TOKEN), versions(world, "athens")[TOKEN]) == (VALUE, 3)
+    assert not rejections(world)
 
 
 def wrong_recipient(world: World) -> bytes:
@@ -97,15 +111,16 @@ def test_row_51_invalid_supplied_file_blocks_only_its_secret(world: World, said:
     pulled = world.pull("delphi")
     (remark,) = [each for each in pulled.remarks if each.startswith(f"{TOKEN}: handed/{TOKEN}.yaml: ")]
     assert said in remark and "GMCANARY" not in remark
+    assert rejections(world)[TOKEN]["why"] in remark
     assert sealed_secret_ids(world, "athens") == OWN - {TOKEN}
     # Once a valid file is accepted, a later invalid file does not remove the value.
     deploy_handed(world, {TOKEN: hand(world, TOKEN, VALUE)})
     world.pull("delphi")
-    before = sealed_files(world)
+    before = sealed_values(world)
     hand(world, TOKEN, NEWER)
     deploy_handed(world, {TOKEN: None})
     world.pull("delphi")
-    assert sealed_files(world) == before and unseal(world, "athens", TOKEN) == VALUE
+    assert sealed_values(world) == before and unseal(world, "athens", TOKEN) == VALUE
 
 
 @pytest.mark.rule("C4", "G9")

@@ -24,6 +24,7 @@ from gitmesh.assess.verdict import Outcome
 from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES, formats_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import EMPTY
+from gitmesh.core.model.revision import altered_revisions, read_revisions
 from gitmesh.core.model.wal import LogSnapshot
 from gitmesh.deploy.audit import audit
 from gitmesh.deploy.remote_state import Origin
@@ -337,7 +338,11 @@ def test_gitea_moves_to_directories_copied_in_advance(house: ReleasedMesh) -> No
 def test_mesh_adopts_new_formats_and_rotates_a_login(house: ReleasedMesh) -> None:
     world, secrets, contents = house.world, house.gitea().secrets(), lasting_contents(house.world)
     house.world.edit("mesh.yaml", ["gitmesh"], __version__)
+    before = read_revisions(world.deployed())
     house.merge("the next release")
+    world.deploy()
+    assert json.loads(world.deployed()["record.json"])["formats"] == FORMAT_RELEASES[-1]
+    assert altered_revisions(before, read_revisions(world.deployed())) == {}
     house.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
     house.merge("the first change in its formats")
     assert json.loads(house.world.deployed()["record.json"])["formats"] == FORMAT_RELEASES[-1]

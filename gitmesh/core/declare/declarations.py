@@ -437,6 +437,7 @@ def _build_directory_specs(
             came=entry.came.get(name),
             unconfirmed=_earlier_origins(entry, name, revoked),
             left=_vacated_local_path(entry, name, id_),
+            replacing=entry.replacing.get(name, ""),
         )
         for name, each in directories.items()
     }

@@ -63,6 +63,7 @@ class Reason(StrEnum):
     IMAGE_UNAVAILABLE = "image-unavailable"
     PORT_TAKEN = "port-taken"
     VALUE_WITHHELD = "value-withheld"
+    SECRET_REJECTED = "secret-rejected"  # noqa: S105 - the name of a reason
     RELEASE_FAILED = "release-job-failed"
     ROLLED_BACK = "rolled-back"
     APPLY_FAILED = "apply-failed"
@@ -155,8 +156,8 @@ class Condition(Struct, frozen=True):
     """A problem or wait that affects `subject`: an assignment, a node or `main`.
 
     `message` follows the subject in a sentence. `since` is a Unix time, or 0 if unknown. `on` is the awaited
-    or unreachable assignment, or a tunnel's peer. `lines` is a container's last output before it exited.
-    `run` is the run that failed, in format 0.6.0 or later.
+    or unreachable assignment, a tunnel's peer, or the service that lacks a certificate. `lines` is a
+    container's last output before it exited. `run` is the run that failed, in format 0.6.0 or later.
     """
 
     subject: str

@@ -281,6 +281,7 @@ class DirectorySpec(Struct, frozen=True):
     - `came`: the latest arrival from another node.
     - `unconfirmed`: locations before the previous one that the data may never have left, newest first.
     - `left`: the previous path if it is on this node, which may never have seen `moving`.
+    - `replacing`: the ID under which to set aside a copy of an earlier generation (format 0.7.0).
     """
 
     location: str
@@ -296,6 +297,7 @@ class DirectorySpec(Struct, frozen=True):
     came: Arrival | None = None
     unconfirmed: tuple[DataOrigin, ...] = ()
     left: str | None = None
+    replacing: str = ""
 
 
 class ReplicaSpec(Struct, frozen=True):
@@ -455,7 +457,7 @@ class AssignmentSpec(Struct, frozen=True):
     awaits_lead: bool = False
     """Whether a former lead may still run jobs, so that this copy runs none and keeps its version."""
     site: SiteSpec | None = None
-    """The page that must respond before a configuration is reported healthy. No decision depends on it."""
+    """The page that must respond before a configuration is healthy, gets traffic start-first or rolls on."""
     lead_alias: LeadAlias = NO_ALIAS
     lead_only: tuple[str, ...] = ()
     """The containers that follow the jobs. A replica lists them too, because it may be a former lead."""
@@ -613,6 +615,10 @@ def assignment_holes(spec: AssignmentSpec) -> Iterator[Hole]:
     """Yield the holes in the assignment's containers and jobs, in order."""
     for container in spec.runs:
         yield from container_holes(container)
+
+
+def secrets_read(spec: AssignmentSpec) -> set[str]:
+    return {hole.secret for hole in assignment_holes(spec) if isinstance(hole, SecretHole)}
 
 
 def container_holes(container: ContainerSpec) -> Iterator[Hole]:

@@ -30,6 +30,7 @@ class AssignmentOutline(Struct, frozen=True):
     containers: Mapping[str, ContainerOutline] = field(default_factory=dict)
     provides: Mapping[str, ProvisionOutline] = field(default_factory=dict)
     needs: tuple[str, ...] = ()
+    site: Json = None
     lead_only: tuple[str, ...] = field(default=(), name="lead-only")
 
 

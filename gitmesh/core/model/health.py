@@ -36,6 +36,9 @@ START_RETRY_SECONDS = 15
 """The timeout of a change that cannot start and can be rolled back. It is as long as three restarts, which
 do not happen if an init job fails. One failure is not enough, because a provider may have been restarting."""
 
+SLOW_SITE_SECONDS = 30
+"""The longest time that a pull waits for a front page."""
+
 
 class HealthState(StrEnum):
     """The result of one health check. `none` means that nothing is running that could fail."""

@@ -167,6 +167,8 @@ class AssignmentRecord(Struct, frozen=True):
     """The IDs of earlier leads that have not confirmed that they run no jobs."""
     first_lead: str = ""
     """The ID that the lead had before it first changed (`core.model.lead_alias`)."""
+    replacing: Mapping[str, str] = field(default_factory=dict)
+    """By directory, the ID under which its node must set an old copy aside (`core.data.old_copies`)."""
 
     def has_moved(self, requirement: str) -> bool:
         """Return whether the recorded `moved` setting covers `requirement`."""

@@ -1,4 +1,4 @@
-"""The state machine of credential rotation. docs/concepts/rotation.md explains it for operators.
+"""The state machine of credential rotation. docs/how-to/secrets.md explains it for operators.
 
 A credential that a provider applies has two logins. A rotation sets the unused login, moves the readers to it
 and then retires the other, so no reader ever holds an invalid login. The nodes that must confirm are

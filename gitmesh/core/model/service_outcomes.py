@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Iterable
 from enum import StrEnum
 
 from msgspec import Struct
@@ -17,8 +17,6 @@ _FAILURES = (
     *CHANGE_FAILURES,
     *(Reason.PORT_TAKEN, Reason.APPLY_FAILED, Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY),
 )
-IMAGE_LISTS = ("/opt/mesh/deployed", "/opt/mesh/backed-up")
-"""The files in which the bundled registry's clean-up receives the images of all other services."""
 
 
 class ConfigResult(StrEnum):
@@ -44,11 +42,8 @@ class ConfigOutcome(Struct, frozen=True):
     reason: Reason | None = None
     serving: tuple[str, ...] | None = None
     site_status: int | None = None
-
-
-def is_own_file(path: str, consumer_folders: Container[str]) -> bool:
-    """Return whether a container's file is part of its configuration, and describes no other services."""
-    return path.rpartition("/")[0] not in consumer_folders and path not in IMAGE_LISTS
+    with_secrets: int | None = None
+    """The last approval whose secrets it worked with, or 0 (format 0.7.0). The vault delivers them later."""
 
 
 def failure_reason(conditions: Iterable[Condition]) -> Reason | None:

@@ -79,6 +79,9 @@ from gitmesh.core.resolve.upgrades import upgrade_steps
 _EXISTING_DATA_NOTE = "unless it already has data"
 _AWAITS_RESTORE = "waits for a restore or `fresh`"
 
+_FOR_CONSUMERS = {Verb.SERVE, Verb.STOP_SERVING, Verb.ENSURE_LOGIN, Verb.RETIRE_LOGIN}
+_OF_FIREWALL = {Verb.GUARD_PORT, Verb.UNGUARD_PORT, Verb.OPEN_PATH, Verb.CLOSE_PATH}
+
 
 class SecretPlan(Struct, frozen=True):
     """A secret's change, its provider, its readers, and the containers (`gitea@athens web`) restarted."""
@@ -129,6 +132,16 @@ class MeshPlan(Struct, frozen=True):
     def affected(self) -> frozenset[str]:
         """Return the IDs of the assignments that have a plan, or whose route or login changes."""
         return self.changed | _served_assignments(self.nodes)
+
+    @property
+    def only_serving(self) -> frozenset[str]:
+        """Return the IDs of the providers whose only steps are for their consumers."""
+        found = set()
+        for each in (one for planned in self.nodes.values() for one in planned):
+            verbs = {step.verb for step in each.steps}
+            if verbs & _FOR_CONSUMERS and verbs <= _FOR_CONSUMERS | _OF_FIREWALL:
+                found.add(each.assignment)
+        return frozenset(found)
 
 
 def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None) -> MeshPlan:

@@ -14,18 +14,15 @@ from msgspec.structs import replace
 
 from gitmesh.core.model import codec
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
-from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
+from gitmesh.core.model.confirmation import CopyState
+from gitmesh.core.model.declaration import AssignmentSpec, secrets_read
 from gitmesh.core.model.failed_run import FailedRun
+from gitmesh.core.model.format_versions import V0_6, V0_7, can_read
 from gitmesh.core.model.frozen_text import SECRET_PART
 from gitmesh.core.model.health import AssignmentHealth, PageResponse, is_server_error, is_site_broken
 from gitmesh.core.model.ids import module_of
-from gitmesh.core.model.service_outcomes import (
-    MAX_OUTCOMES,
-    ConfigOutcome,
-    ConfigResult,
-    failure_reason,
-    is_own_file,
-)
+from gitmesh.core.model.revision import copy_digest
+from gitmesh.core.model.service_outcomes import MAX_OUTCOMES, ConfigOutcome, ConfigResult, failure_reason
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.health import sample_sites
 from gitmesh.host.apply.summary import ApplySummary
@@ -40,13 +37,14 @@ from gitmesh.host.runtimes.slots import in_slots
 _OUTCOMES = f"{HOME}/outcomes.json"
 _MAX_DEPARTED = 10
 """The number of moved or removed services whose outcomes stay in the report."""
-_SITE_SECONDS, _SLOW_SITE_SECONDS = 5, 30
-"""How long a pull waits for a front page at first, and once it is known to be slow."""
 _SLOW_SITE_REST_SECONDS = 600
+_NEWER_KEYS = {"site_status": V0_6, "with_secrets": V0_7}
+_STOPPED = "stopped"
+_NOT_REQUESTED = "it has not been requested"
 
 
 class _LoggedConfig(Struct, frozen=True):
-    """The `outcome` of the configuration with the fingerprint `config`, which ignores secrets and answers."""
+    """The `outcome` of the configuration with the `copy_digest` `config`, which ignores secrets' versions."""
 
     config: str
     outcome: ConfigOutcome
@@ -57,8 +55,10 @@ class _LoggedConfig(Struct, frozen=True):
     disposable: bool = False
     secrets: str = ""
     """A digest of the versions of the secrets with which it was healthy."""
+    site: str = ""
+    """The page that was requested with those secrets, or `_STOPPED`."""
     site_problem: str = ""
-    """Why its site is not known to have served. The node's own decisions ignore this."""
+    """Why its site is not known to have served. It causes no rollback or restart."""
     site_failing_since: int = 0
     has_site_failed: bool = False
     """Whether the site's problem has outlasted its grace period."""
@@ -79,6 +79,14 @@ class _LoggedConfig(Struct, frozen=True):
             return replace(self.outcome, result=ConfigResult.FAILED, reason=Reason.SITE_FAILING)
         return replace(self.outcome, result=ConfigResult.UNKNOWN)
 
+    @property
+    def state(self) -> tuple[CopyState, int | None]:
+        """Return what the node can confirm while this configuration is healthy, with the `site_status`."""
+        if self.site_problem:
+            return CopyState.UNANSWERED, None
+        has_answered = self.outcome.site_status or (self.served_path and self.site.endswith(self.served_path))
+        return CopyState.ANSWERED if has_answered else CopyState.RUNNING, self.outcome.site_status
+
     def with_result(self, result: ConfigResult, now: int, reason: Reason | None = None) -> _LoggedConfig:
         if self.is_stable or self.outcome.result is result:
             return self
@@ -94,13 +102,12 @@ class _OutcomeLog(Struct, frozen=True):
     services: Mapping[str, tuple[_LoggedConfig, ...]] = field(default_factory=dict)
 
 
-def logged_outcomes(
-    root: RootDir, node: str, *, has_site_status: bool = True
-) -> dict[str, tuple[ConfigOutcome, ...]]:
-    """Return the outcomes of each assignment, oldest first."""
+def logged_outcomes(root: RootDir, node: str, formats: str = V0_7) -> dict[str, tuple[ConfigOutcome, ...]]:
+    """Return the outcomes of each assignment, oldest first, with only the keys that `formats` have."""
+    unknown = {key: None for key, since in _NEWER_KEYS.items() if not can_read(formats, since)}
 
     def reported(config: _LoggedConfig) -> ConfigOutcome:
-        return config.reported if has_site_status else replace(config.reported, site_status=None)
+        return replace(config.reported, **unknown)
 
     return {f"{name}@{node}": tuple(map(reported, log)) for name, log in _load(root).items()}
 
@@ -114,7 +121,13 @@ def may_apply_stop_first(root: RootDir, version: FilledAssignment, applied: Appl
     if has_rotated_secret(version, applied):
         return False
     config, log = _fingerprint(version.spec), _load(root).get(module_of(version.id), ())
-    return any(each.config == config and each.outcome.result is ConfigResult.HEALTHY for each in log)
+    same = (each for each in log if each.config == config or each.digest == version.digest)
+    return any(each.outcome.result is ConfigResult.HEALTHY for each in same)
+
+
+def has_served(root: RootDir, id_: str) -> bool:
+    """Return whether the assignment's front page has worked on this node in any configuration."""
+    return any(each.served_path for each in _load(root).get(module_of(id_), ()))
 
 
 def record_outcomes(
@@ -126,32 +139,43 @@ def record_outcomes(
     *,
     approval: int,
     now: int,
-) -> list[Condition]:
+    formats: str = V0_7,
+    outdated_secrets: Collection[str] = (),
+) -> tuple[list[Condition], dict[str, tuple[CopyState, int | None]]]:
     """Record a pull's results for the services of the numbered `approval`. Raises OSError.
 
     Return a condition for each healthy service whose site has only returned errors. It is not redacted.
+    Also return the state and `site_status` of each service whose newest version passes its health check.
     """
     state, before, after = StateStore(root), _load(root), {}
     histories, bundle = state.run_histories(), state.accepted_name()
-    limits: dict[str, float] = {}
+    working, due = [], []
     for id_ in filled.declared | filled.stopped.keys():
         log = [each.with_serving(None) for each in before.get(module_of(id_), ())]
         version = filled.assignments.get(id_)
+        if log and version and id_ in summary.outdated_tags:
+            log[-1] = _ended_if_displaced(log[-1], version.digest, approval)
         if spec := version.spec if version else filled.stopped.get(id_):
-            _add_approval(log, spec, approval, now)
+            _add_approval(log, spec, version.digest if version else "", approval, now)
         if version and id_ not in summary.paused and id_ not in filled.stopped:
             log[-1] = replace(log[-1], digest=version.digest).with_serving(summary.outdated_tags.get(id_))
             reason = failure_reason(_conditions_of(version, summary, conditions))
-            _judge(log, histories.get(id_), reason, bundle, now, has_site=version.spec.site is not None)
-            if not reason and _works(histories.get(id_), version):
-                _add_working_secrets(log, version, approval, now)
-                if version.spec.site and (limit := _site_request_limit(log[-1], now)):
-                    limits[id_] = limit
+            history = histories.get(id_)
+            if id_ in summary.outdated_tags and _works(history, version):
+                history = None  # it is from before a killed pull started another version
+            _judge(log, history, reason, bundle, now, has_site=version.spec.site is not None)
+            if not reason and _works(history, version):
+                _add_working_inputs(log, version, approval, now, no_site="none" * can_read(formats, V0_6))
+                if secrets_read(version.spec).isdisjoint(outdated_secrets):
+                    log[-1] = replace(log[-1], outcome=replace(log[-1].outcome, with_secrets=approval))
+                working.append(id_)
+                if version.spec.site and _is_request_due(log[-1], now):
+                    due.append(id_)
         if log:
             after[module_of(id_)] = tuple(log[-MAX_OUTCOMES:])
     failing: list[Condition] = []
-    serving = _serving_versions(state, filled, limits)
-    for id_, response in (sample_sites(runtime, serving.values(), limits) if serving else {}).items():
+    serving = _serving_versions(state, filled, due)
+    for id_, response in (sample_sites(runtime, serving.values()) if serving else {}).items():
         *earlier, last = after[module_of(id_)]
         if response is None:  # a slow service may have refused connections while it started
             last = replace(last, site_unanswered_at=now, site_failing_since=0, has_site_failed=False)
@@ -171,7 +195,7 @@ def record_outcomes(
     after |= _departed_logs(before, after)
     if after != before:
         root.write(_OUTCOMES, json.dumps(codec.encode(_OutcomeLog(after)), sort_keys=True).encode(), 0o600)
-    return failing
+    return failing, {id_: after[module_of(id_)][-1].state for id_ in working}
 
 
 def _with_response(
@@ -190,15 +214,13 @@ def _with_response(
     return replace(config, outcome=outcome, site_problem=problem, served_path=served_path)
 
 
-def _site_request_limit(config: _LoggedConfig, now: int) -> int:
-    """Return for how many seconds this pull waits for the front page, or 0 if it does not request it.
+def _is_request_due(config: _LoggedConfig, now: int) -> bool:
+    """Return whether this pull requests the front page.
 
     A tolerated error does not end the requests, because the page may have failed only while it started.
     """
     is_settled = config.served_path and not config.site_problem
-    if is_settled or 0 <= now - config.site_unanswered_at < _SLOW_SITE_REST_SECONDS:
-        return 0
-    return _SLOW_SITE_SECONDS if config.site_unanswered_at else _SITE_SECONDS
+    return not is_settled and not 0 <= now - config.site_unanswered_at < _SLOW_SITE_REST_SECONDS
 
 
 def _serving_versions(
@@ -226,26 +248,39 @@ def _departed_logs(
     names = [name for name, log in logs.items() if name not in present and log and not log[-1].disposable]
     names.sort(key=lambda name: (logs[name][-1].outcome.last, name))
     return {
-        name: tuple(_LoggedConfig("", replace(each.reported, serving=None)) for each in logs[name])
+        name: tuple(
+            _LoggedConfig("", replace(each.reported, serving=None), served_path=each.served_path)
+            for each in logs[name]
+        )
         for name in names[-_MAX_DEPARTED:]
     }
 
 
 def _fingerprint(spec: AssignmentSpec) -> str:
-    containers = {name: _with_own_files(each) for name, each in spec.containers.items()}
-    jobs = {name: replace(each, spec=_with_own_files(each.spec)) for name, each in spec.jobs.items()}
-    parts = (spec.directories, containers, jobs, spec.connects, spec.outbound)
-    return hashlib.sha256(json.dumps(codec.encode(parts), sort_keys=True).encode()).hexdigest()
+    """A stop does not change whether the configuration works, and neither does a change of the lead."""
+    return copy_digest(codec.encode(replace(spec, stopped=False, lead="")))
 
 
-def _add_approval(log: list[_LoggedConfig], spec: AssignmentSpec, approval: int, now: int) -> None:
+def _ended_if_displaced(last: _LoggedConfig, declared: str, approval: int) -> _LoggedConfig:
+    """Judge a healthy version again if another one runs, which a killed pull has not logged."""
+    was_healthy = last.digest == declared and last.outcome.result is ConfigResult.HEALTHY
+    return replace(last, config="") if was_healthy and last.outcome.last < approval else last
+
+
+def _add_approval(
+    log: list[_LoggedConfig], spec: AssignmentSpec, digest: str, approval: int, now: int
+) -> None:
     """Extend the last entry to `approval`, or add an entry if the configuration has changed."""
     config = _fingerprint(spec)
-    if log and log[-1].config == config:
-        log[-1] = replace(log[-1], outcome=replace(log[-1].outcome, last=approval))
+    # Releases before 0.7.0 stored a longer fingerprint, which only the filled version's digest can match.
+    is_inherited = bool(log) and len(log[-1].config) > len(config) and digest in ("", log[-1].digest)
+    if is_inherited or (log and log[-1].config == config):
+        log[-1] = replace(log[-1], config=config, outcome=replace(log[-1].outcome, last=approval))
     else:
-        outcome = ConfigOutcome(approval, approval, ConfigResult.UNKNOWN, now)
+        outcome = ConfigOutcome(approval, approval, ConfigResult.UNKNOWN, now, with_secrets=0)
         log.append(_LoggedConfig(config, outcome, disposable=spec.disposable))
+    if spec.stopped and spec.site:
+        log[-1] = replace(log[-1], site=_STOPPED)
 
 
 def _works(history: RunHistory | None, version: FilledAssignment) -> bool:
@@ -253,22 +288,27 @@ def _works(history: RunHistory | None, version: FilledAssignment) -> bool:
     return stands is not None and (stands.state, stands.digest) == (AssignmentHealth.WORKS, version.digest)
 
 
-def _add_working_secrets(
-    log: list[_LoggedConfig], version: FilledAssignment, approval: int, now: int
+def _add_working_inputs(
+    log: list[_LoggedConfig], version: FilledAssignment, approval: int, now: int, *, no_site: str
 ) -> None:
-    """Repeat a healthy entry once it works with a new secret. A failing secret taints no configuration."""
+    """Judge a healthy entry's site again once it runs with new secrets, at a new address or after a stop.
+
+    The entry is repeated, so that a failing secret taints no configuration. `no_site` is empty in the formats
+    that declare no sites, so that an upgrade judges nothing again.
+    """
     marks = ({**each.marks.frame, **each.marks.content} for each in version.containers.values())
     versions = sorted(each for parts in marks for each in parts.items() if each[0].startswith(SECRET_PART))
     secrets, last = hashlib.sha256(repr(versions).encode()).hexdigest() if versions else "", log[-1]
-    is_new = last.secrets not in ("", secrets) and last.outcome.first < approval
+    site = f"{page.name}{page.path}" if (page := version.spec.site) else no_site
+    is_new = last.secrets not in ("", secrets) or last.site not in ("", site)
     if is_new and last.outcome.result is ConfigResult.HEALTHY:
-        log.append(replace(last, outcome=replace(last.outcome, first=approval, last=approval, since=now)))
-    log[-1] = replace(log[-1], secrets=secrets)
-
-
-def _with_own_files(container: ContainerSpec) -> ContainerSpec:
-    files = {path: each for path, each in container.files.items() if is_own_file(path, container.folders)}
-    return replace(container, files=files)
+        if last.outcome.first < approval:
+            log.append(replace(last, outcome=replace(last.outcome, first=approval, last=approval, since=now)))
+        problem = _NOT_REQUESTED if page else ""
+        log[-1] = replace(
+            log[-1], site_problem=problem, site_failing_since=0, has_site_failed=False, site_unanswered_at=0
+        )
+    log[-1] = replace(log[-1], secrets=secrets, site=site)
 
 
 def _conditions_of(
@@ -300,7 +340,7 @@ def _judge(
         if log[index].digest == history.stands.digest:
             healthy = log[index].with_result(ConfigResult.HEALTHY, now)
             if has_site and healthy.outcome.result is not log[index].outcome.result:
-                healthy = replace(healthy, site_problem="it has not been requested", site_failing_since=0)
+                healthy = replace(healthy, site_problem=_NOT_REQUESTED, site_failing_since=0)
             log[index] = replace(healthy, is_stable=healthy.is_stable or history.worked == bundle)
             return
 

@@ -41,7 +41,7 @@ class ApplyResult(PartialStruct, frozen=True):
     not_run: tuple[str, ...] = ()
     """Jobs and adapters that the runtime does not support."""
     kept: tuple[str, ...] = ()
-    """Data directories retained after the assignment was removed (E5)."""
+    """Data directories retained after the assignment was removed (E5), or set aside."""
     failed: Mapping[str, str] = field(default_factory=dict)
     reasons: Mapping[str, Reason] = field(default_factory=dict)
     """Status reasons for the entries of `failed` that have a specific cause."""

@@ -84,6 +84,8 @@ class SecretValue(Struct, frozen=True):
     by: str | None = None
     phase: Phase = Phase.CURRENT
     beside: SecretValue | None = None
+    is_outdated: bool = False
+    """Whether the deployment asks for another value, which the vault has not delivered."""
 
 
 class Values(Struct, frozen=True):
@@ -198,6 +200,7 @@ class Filler(Struct, frozen=True):
             came=None if each.came is None else DataOrigin(each.came.node, each.came.location),
             unconfirmed=each.unconfirmed,
             left=each.left,
+            replacing=each.replacing,
             removed=each.moving is not None and each.moving.node not in nodes,
         )
 

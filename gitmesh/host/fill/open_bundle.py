@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import Declaration, SecretSpec
 from gitmesh.core.model.mesh import Json
-from gitmesh.core.model.rotation import SecretVersion, provider_versions, reader_version
+from gitmesh.core.model.revision import secret_version
+from gitmesh.core.model.rotation import Phase, SecretVersion, provider_versions, reader_version
 from gitmesh.host.fill.holes import SecretValue, Values
 from gitmesh.host.node.state import KnownKey
 from gitmesh.trust.counters import Counters
@@ -430,7 +431,13 @@ class _BundleOpener:
         if real := tuple(each for each in found.values() if each.value.reveal()):
             opened.all[secret] = real
         if reads in found:
-            opened.reading[secret] = found[reads]
+            asked = self.verified.slice.secrets.get(secret)
+            is_accepted = entry.accepted in (
+                None,
+                asked and secret_version(asked.generation, asked.handed_sha256),
+            )
+            is_outdated = not is_accepted or state.phase in (Phase.ENSURE, Phase.CHANGE)
+            opened.reading[secret] = replace(found[reads], is_outdated=is_outdated)
         to_apply = [found[each] for each in provider_versions(state) if each in found]
         if to_apply:
             opened.applying[secret] = replace(to_apply[0], beside=to_apply[1] if to_apply[1:] else None)

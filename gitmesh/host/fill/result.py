@@ -70,6 +70,7 @@ class FilledDirectory(Struct, frozen=True):
     - `earlier`: the data version at the previous location, if the image cannot read it.
     - `unconfirmed`: earlier locations that may still hold the data. `left` is the last, if on this node.
     - `unstopped`: an assignment that may still write to the source.
+    - `replacing`: the ID under which to set an old copy aside.
     """
 
     location: str
@@ -85,6 +86,7 @@ class FilledDirectory(Struct, frozen=True):
     came: DataOrigin | None = None
     unconfirmed: tuple[DataOrigin, ...] = ()
     left: str | None = None
+    replacing: str = ""
     unstopped: UnconfirmedStop | None = None
     removed: bool = False
 

@@ -22,6 +22,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.node.disks import full_disks
 from gitmesh.host.node.fingerprints import WatchedFiles
 from gitmesh.host.node.home import CACHE, HOME, BusyError, apply_lock
+from gitmesh.host.node.log_idle import late_uploaders
 from gitmesh.host.node.port_probe import PortProbe, ports_unchanged
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.runtime_table import RUNTIMES, detect_runtime, import_entry
@@ -79,6 +80,7 @@ class Glance(Struct, frozen=True):
     hub: Any = None
     """A hub's `HubSnapshot` as JSON."""
     previews: tuple[str, ...] = ()
+    late_logs: tuple[str, ...] = ()
 
     def is_unchanged(self, root: RootDir, now: int) -> bool:
         """Return whether the snapshot still matches. Raises `RepoError`, `ContainerError` and OSError."""
@@ -90,6 +92,7 @@ class Glance(Struct, frozen=True):
             # Before the containers, because a new deploy is the change that somebody waits for.
             and all(each.is_unchanged(root.path / CACHE) for each in self.remotes)
             and (self.snapshot is None or _containers_unchanged(self.runtime, self.snapshot))
+            and self.late_logs == late_uploaders(root.path, now)
             and not full_disks(root.path, self.disks)
             and (self.warnings is None or self.warnings.measured(now) == self.warnings)
             and ports_unchanged(self.neighbours)

@@ -12,6 +12,7 @@ from gitmesh.host.node import wireguard
 from gitmesh.host.node.consumers import declared_keys
 from gitmesh.host.node.fingerprints import WatchedFiles
 from gitmesh.host.node.home import ETC, HOME, REPORT_REQUEST, DamagedStateError
+from gitmesh.host.node.log_idle import late_uploaders
 from gitmesh.host.node.markers import MARKER, can_have_marker
 from gitmesh.host.node.outbox import load_outbox
 from gitmesh.host.node.runtime_table import detect_runtime
@@ -141,6 +142,7 @@ def next_glance(
         seq=result.seq,
         runs=result.runs or (),
         previews=result.previews,
+        late_logs=late_uploaders(node.root.path, node.now),
         remarks=tuple(result.remarks),
         since=max(times),
         until=min(expires, Sender(node, newest).resend_at(min(times))),

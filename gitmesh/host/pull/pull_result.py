@@ -9,6 +9,7 @@ from msgspec import Struct, field
 if TYPE_CHECKING:
     from gitmesh.core.model.backup import BackupReport
     from gitmesh.core.model.condition import Condition
+    from gitmesh.core.model.confirmation import Confirmations
     from gitmesh.core.model.dependencies import Dependency
     from gitmesh.core.model.image_check import ImageFinding
     from gitmesh.core.model.restarts import ContainerRestarts
@@ -68,6 +69,8 @@ class PullResult(Struct):
     """The replicas that have no job installed or running."""
     serving: tuple[str, ...] | None = None
     """The assignments with healthy containers behind their ports; None if not checked."""
+    confirmed: Confirmations | None = None
+    """None if the pull applied nothing."""
     paused: ReportedPause | None = None
     """The reason and end time of the node's pause."""
     conditions: list[Condition] = field(default_factory=list)

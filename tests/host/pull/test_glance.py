@@ -152,6 +152,11 @@ def test_version_change_triggers_a_full_pull(world: World, monkeypatch: pytest.M
     assert needs_full_pull(world)
 
 
+def test_a_late_log_upload_triggers_a_full_pull(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "late_uploaders", lambda *_: ("postgres_athens-log",))
+    assert needs_full_pull(world)
+
+
 def test_runtime_change_triggers_a_full_pull(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "detect_runtime", lambda root: "podman")
     assert needs_full_pull(world)

@@ -150,5 +150,5 @@ def test_consumers_and_releases_add_no_outcomes_to_their_providers():
     log = []
     changes = ("/etc/consumers/web", "/etc/consumers/shop", "/opt/mesh/deployed", "/etc/own.conf")
     for approval, path in enumerate(changes, 1):
-        outcome_log._add_approval(log, provider(path, str(approval)), approval, 0)
+        outcome_log._add_approval(log, provider(path, str(approval)), "", approval, 0)
     assert [(each.outcome.first, each.outcome.last) for each in log] == [(1, 3), (4, 4)]

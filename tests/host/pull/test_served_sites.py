@@ -33,6 +33,9 @@ requires:
 containers:
   web: {image: 'docker.io/library/web:1@sha256:%s', publish: [http], env: {VERSION: %s}}
 """
+REPLICABLE = MODULE.replace(
+    "publish:", "update: start-first, health: {http: {port: http, path: /up}}, publish:"
+)
 
 
 @pytest.fixture
@@ -225,11 +228,86 @@ def test_a_slow_site_neither_fails_nor_counts_as_served_without_an_answer(world,
 
     site.status = 502
     release(world, "slow")
-    monkeypatch.setattr("gitmesh.host.apply.outcome_log._SITE_SECONDS", 0.05)
+    monkeypatch.setattr("gitmesh.host.apply.health.SLOW_SITE_SECONDS", 0.05)
     site.status, site.seconds = 200, 0.3
     assert (pull_after(70), results(world)) == ([], ["unknown"])
     assert (pull_after(70), results(world), site.requests) == ([], ["unknown"], [])
+    site.seconds = 0
     assert (pull_after(600), results(world)) == ([], ["healthy"])
+
+
+def spread(world, how):
+    """Run the service on sparta too, as a replica or in a later stage than athens."""
+    if how == "replica":
+        world.edit("assignments/athens/web.yaml", ["replicas"], ["sparta"])
+    else:
+        world.write("assignments/sparta/web.yaml", "values: {web.name: other.example.org}\n")
+        world.edit("nodes/athens.yaml", ["labels"], ["early"])
+        world.edit("mesh.yaml", ["rollout"], {"first": "early", "healthy": "1m"})
+
+
+def roll_out(world, version):
+    """Release a version, and return whether sparta may follow two minutes later."""
+    release(world, version, REPLICABLE)
+    return rolls_on(world)
+
+
+def rolls_on(world):
+    world.pull("athens", world.pass_time(120))
+    has_ended = world.deploy().rollout is None
+    world.pull("sparta", world.now)
+    return has_ended
+
+
+@pytest.mark.rule("G16", "G20")
+@pytest.mark.parametrize("how", ["replica", "stage"])
+@pytest.mark.parametrize("ending", ["recovery", "rollback"])
+def test_a_failing_page_stops_a_rollout(world, site, how, ending):
+    spread(world, how)
+    assert roll_out(world, "good")
+    site.status = 500
+    release(world, "broken", REPLICABLE)
+    assert world.deploy().rollout  # even while the page has time to warm up
+    assert not rolls_on(world)
+    assert "good" in (world.root("sparta") / "var/lib/gitmesh/files/web@sparta/web.environment").read_text()
+    (progress,) = collect_status(world.mesh).rollouts
+    assert progress.as_json()["stopped-by"] == {"athens": "site-failing"}
+    logs, undo = (each.command.split() for each in progress.hints)
+    assert (logs[1:], undo[1:]) == (["logs", "web@athens"], ["rollback", "web@athens", "--sync"])
+
+    site.status = 200
+    if ending == "rollback":
+        run(world, *undo[1:3], "--yes")
+        world.deploy()
+    assert rolls_on(world)
+
+
+@pytest.mark.parametrize(("before", "after"), [(200, 302), (200, 401), (200, 503), (500, 500), (502, 502)])
+def test_a_page_that_answers_or_has_never_worked_holds_no_replica(world, site, before, after):
+    spread(world, "replica")
+    site.status, site.headers = before, {"Content-Type": "text/html"}
+    assert roll_out(world, "first")
+    site.status = after
+    assert roll_out(world, "second")
+
+
+def test_a_page_that_starts_to_hang_holds_the_replicas(world, site, monkeypatch):
+    spread(world, "replica")
+    assert roll_out(world, "first")
+    monkeypatch.setattr("gitmesh.host.apply.health.SLOW_SITE_SECONDS", 0.05)
+    site.seconds = 0.3
+    assert not roll_out(world, "second")
+    site.seconds = 0
+    monkeypatch.setattr("gitmesh.host.apply.health.SLOW_SITE_SECONDS", 30)
+    world.pass_time(600)
+    assert rolls_on(world)
+
+
+def test_a_lead_that_cannot_record_its_page_proves_nothing(world, monkeypatch):
+    spread(world, "replica")
+    assert roll_out(world, "first")
+    monkeypatch.setattr("gitmesh.host.pull.steps.report.record_outcomes", Mock(side_effect=OSError))
+    assert not roll_out(world, "second")
 
 
 def test_an_upgrade_keeps_earlier_outcomes(world, site):

@@ -22,7 +22,7 @@ from gitmesh.core.model.dependencies import Dependency
 from gitmesh.core.model.failed_run import NO_OUTPUT
 from gitmesh.core.model.frozen_text import PAUSE_PREFIX, format_failed_job
 from gitmesh.core.model.health import HealthSample
-from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.ids import assignment_of, module_of
 from gitmesh.host.apply.summary import ApplySummary, FailingAssignment, still_on_version
 from gitmesh.host.fill.holes import VAULT
 from gitmesh.host.fill.result import FilledDeclaration
@@ -82,7 +82,7 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
         if outcome.updating:
             # Each message must stay true until the next pull has ended, which includes any slow stops.
             step = (
-                "traffic switches once the new container is healthy, and then the old containers stop"
+                "traffic switches once the new container works, and then the old containers stop"
                 if outcome.deferred
                 else "the old container finishes its requests and stops"
             )
@@ -261,7 +261,9 @@ def _wait_condition(
         return Condition(id_, Reason.AWAITS_BACKEND, f"is not responding yet ({wait.on})")
     if "@" in wait.on or wait.on == VAULT:
         return waiting_condition(id_, wait.on, wait.requirement)
-    return Condition(id_, Reason.AWAITS_CERTIFICATE, f"is waiting for {wait.on}")
+    return Condition(
+        id_, Reason.AWAITS_CERTIFICATE, f"is waiting for {wait.on}", on=assignment_of(wait.requirement)
+    )
 
 
 def node_findings(node: str, errors: Iterable[ApplyFailure]) -> list[PullFinding]:

@@ -98,7 +98,7 @@ def _backup_metrics(result: PullResult | None, before: str) -> Iterator[str]:
         verified = {name: each.verified for name, each in sets.items()}
         logs = {name: each for name, each in (report.logs or {}).items() if each.state != LogState.UNCOVERED}
         saving = {name: int(each.state in (LogState.SAVING, LogState.STOPPED)) for name, each in logs.items()}
-        unsaved = {name: each.unsaved_since for name, each in logs.items()}
+        unsaved = {name: 0 if saving[name] else each.unsaved_since for name, each in logs.items()}
         replayed = {name: each.replayed for name, each in logs.items()}
         of_logs = (
             ("log_saved", "Whether a server's continuous backup is current.", saving),

@@ -11,8 +11,9 @@ from gitmesh import __version__
 from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.codec import DecodeError, decode, encode
 from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.confirmation import Confirmations
 from gitmesh.core.model.declaration import Declaration
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_5, can_read, release_to_record
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_5, V0_7, can_read, release_to_record
 from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.isolation import BlockedConnection
 from gitmesh.core.model.mesh import Json
@@ -85,7 +86,7 @@ def outgoing_documents(
     """Return the content to publish, by ref. `newest` is the latest deploy, `bundle` the applied one."""
     node = newest.slice.node
     if bundle is None:
-        return {mailbox_ref("report", node): _report_content(newest, None, result)}
+        return {mailbox_ref("report", node): _report_content(newest, None, result, outbox)}
     confirms = provision_result.confirms
     to_vault = confirms_content(newest, confirms)
     if bundle.held:
@@ -93,7 +94,7 @@ def outgoing_documents(
     contents: dict[str, Json] = {mailbox_ref("confirms", node): to_vault if confirms or bundle.held else {}}
     for to, answers in answers_by_node(node, bundle.declaration, provision_result, outbox).items():
         contents[f"{mailbox_ref('answers', node)}/{to}"] = answers
-    contents[mailbox_ref("report", node)] = _report_content(newest, bundle, result)
+    contents[mailbox_ref("report", node)] = _report_content(newest, bundle, result, outbox)
     return contents
 
 
@@ -146,12 +147,15 @@ def is_report_unchanged(before: Json, report: Json) -> bool:
     return bool({**before, **{key: report[key] for key in _DEPLOY_KEYS}} == report)
 
 
-def _report_content(newest: VerifiedBundle, bundle: OpenedBundle | None, result: PullResult) -> Json:
+def _report_content(
+    newest: VerifiedBundle, bundle: OpenedBundle | None, result: PullResult, outbox: Outbox
+) -> Json:
     failed = any(each.result == FAILED for each in result.outcomes) or any(
         each.reason in (Reason.ROLLED_BACK, Reason.RELEASE_FAILED) for each in result.conditions
     )
     warnings = result.warnings.warnings if result.warnings and has_warnings_key(newest.deploy.formats) else ()
     serving = result.serving if can_read(newest.deploy.formats or FIRST_RELEASE, V0_5) else None
+    has_confirmations = can_read(newest.deploy.formats or FIRST_RELEASE, V0_7)
     return {
         "deploy_seq": newest.deploy.seq,
         "deploy_sha256": newest.deploy_sha256,
@@ -175,10 +179,19 @@ def _report_content(newest: VerifiedBundle, bundle: OpenedBundle | None, result:
         **({"images": encode(result.images)} if result.images else {}),
         **({"replicas": list(result.replicas)} if result.replicas else {}),
         **({} if serving is None else {"serving": list(serving)}),
+        **({"confirmed": _confirmations(result, outbox)} if has_confirmations else {}),
         **({"transfers": encode(result.transfers)} if result.transfers else {}),
         **({"backups": encode(result.backups.report)} if result.backups and result.backups.report else {}),
         **({} if result.remotes is None else {"remotes": encode(result.remotes)}),
     }
+
+
+def _confirmations(result: PullResult, outbox: Outbox) -> Json:
+    """Return the pull's confirmations. If it applied nothing, as in a pause, the edge keeps its routes."""
+    if result.confirmed is not None:
+        return encode(result.confirmed)
+    last = outbox.last_sent(mailbox_ref("report", result.node)).said or {}
+    return {"routes": last.get("confirmed", {}).get("routes", {})}
 
 
 def _apply_report(bundle: OpenedBundle, result: str) -> ApplyReport:
@@ -270,6 +283,7 @@ def sign_outgoing(
             restarts=restarts,
             replicas=tuple(content.get("replicas", ())) or None,
             serving=tuple(content["serving"]) if "serving" in content else None,
+            confirmed=decode(Confirmations, content["confirmed"]) if "confirmed" in content else None,
         )
         if len(blob := sign_document(report, [sign])) > _MAX_COMPLETE_REPORT:
             blob = sign_document(summarise_report(report), [sign])

@@ -13,7 +13,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, V0_5, V0_6, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, V0_5, can_read
 from gitmesh.core.model.heartbeat import is_staggered, next_heartbeat
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.restarts import RestartTally
@@ -159,7 +159,7 @@ class Sender(Struct, frozen=True):
         if self._report_ref in due and can_read(formats, V0_5):
             # Every approval extends the lists, and a new result changes other keys of the report too.
             node = self.node
-            outcomes = logged_outcomes(node.root, node.name, has_site_status=can_read(formats, V0_6)) or None
+            outcomes = logged_outcomes(node.root, node.name, formats) or None
         restarts = self.restarts if self.restarts and can_read(formats, V0_5) else None
         return {
             ref: sign_outgoing(

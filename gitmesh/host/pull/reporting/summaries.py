@@ -70,6 +70,7 @@ def summarise_report(report: Report) -> Report:
 
     return replace(
         report,
+        confirmed=report.confirmed and replace(report.confirmed, routes=None),
         outcomes=report.outcomes
         and {id_: each[-_SUMMARY_OUTCOMES:] for id_, each in report.outcomes.items()},
         waiting=shorten(report.waiting, _wait_cause, "requirement"),

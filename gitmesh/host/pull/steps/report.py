@@ -11,11 +11,13 @@ from msgspec.structs import replace
 
 from gitmesh import __version__
 from gitmesh.core.model.condition import Condition, Reason, with_start_times
+from gitmesh.core.model.confirmation import CopyState
 from gitmesh.core.model.declaration import stopped_assignments
 from gitmesh.core.model.failed_run import NO_OUTPUT
+from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.frozen_text import purged_message
 from gitmesh.core.model.mesh import Json
-from gitmesh.host.apply.outcome_log import record_outcomes
+from gitmesh.host.apply.outcome_log import has_served, record_outcomes
 from gitmesh.host.apply.result import ApplyResult
 from gitmesh.host.data.provider_moves import without_stopped_replicas
 from gitmesh.host.data.remarks import current_remarks
@@ -33,6 +35,7 @@ from gitmesh.host.pull.node_rollout import proven_here
 from gitmesh.host.pull.pull_result import BackupFindings, Notes, PullResult
 from gitmesh.host.pull.reporting import conditions, to_format1
 from gitmesh.host.pull.reporting.conditions import PullFinding
+from gitmesh.host.pull.reporting.confirmations import confirm_revisions
 from gitmesh.host.pull.reporting.excerpts import with_bounded_excerpts, with_permitted_run, with_reported_run
 from gitmesh.host.pull.reporting.git_disk import maintain_git_reserve
 from gitmesh.host.pull.reporting.node_documents import last_reported, outgoing_documents
@@ -134,10 +137,24 @@ def _record_outcomes(node: LocalNode, work: StepResults, result: PullResult) -> 
     filled, approval = work.admitted.declaration, bundle.verified.approval.seq
     summary, runtime = work.applied.summary, work.applied.runtime
     with suppress(OSError):  # a full disk must not prevent the report
-        # These stay out of `result.failed`, which decides about rollouts and the pull's exit code.
-        sites = record_outcomes(
-            node.root, filled, summary, result.conditions, runtime, approval=approval, now=node.now
+        # These stay out of `result.failed`, which decides the pull's exit code.
+        sites, working = record_outcomes(
+            node.root,
+            filled,
+            summary,
+            result.conditions,
+            runtime,
+            approval=approval,
+            now=node.now,
+            formats=bundle.verified.deploy.formats or FIRST_RELEASE,
+            outdated_secrets=[id_ for id_, each in bundle.values.secrets.items() if each.is_outdated],
         )
+        result.confirmed = confirm_revisions(bundle, filled, summary, work.provided.provision, working)
+        pages = {each.subject: has_served(node.root, each.subject) for each in sites}
+        unanswered = (id_ for id_, (state, _) in working.items() if state is CopyState.UNANSWERED)
+        pages |= {id_: True for id_ in unanswered if has_served(node.root, id_)}  # it may hang
+        rollout = bundle.verified.deploy.rollout
+        result.proven = proven_here(rollout, summary, node.name, node.now, failing_pages=pages)
         if sites:
             before, redact = (
                 _reported_conditions(node, bundle),
@@ -179,7 +196,6 @@ def _add_step_results(node: LocalNode, result: PullResult, work: StepResults) ->
     result.stands = tuple(to_format1.assignment_notes(summary, declaration, rollout, before, node.now))
     result.replicas = work.applied.replicas
     result.serving = tuple(sorted(summary.serving))
-    result.proven = proven_here(rollout, summary, node.name, node.now)
 
 
 def _outcome_notes(outcome: ApplyResult) -> Notes:
