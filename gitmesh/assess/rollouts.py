@@ -132,5 +132,4 @@ def _find_blocker(
             Condition(each.subject, Reason.APPLY_FAILED, f"has failed: {each.message}")
             for each in report.failed
         ]
-    harmless = (*BACKUP_REASONS, Reason.SITE_FAILING)  # a stage passes on its health checks
-    return next((e for e in problems if e.subject == id_ and e.reason not in harmless), None)
+    return next((e for e in problems if e.subject == id_ and e.reason not in BACKUP_REASONS), None)

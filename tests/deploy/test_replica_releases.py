@@ -216,6 +216,10 @@ def test_new_replica_waits_during_a_bad_release(shop):
     assert counted(shop) == {LEAD, "delphi"}
     roll_back(shop)
     shop.step()
+    assert shop.serving() == {LEAD: "1", "delphi": "1"}
+    shop.place(*REPLICAS)
+    shop.world.commit_push()
+    shop.step()
     shop.step()
     assert shop.serving() == versions("1")
 

@@ -134,7 +134,7 @@ def _certificate_warnings(reader: FieldReader, edge: Assignment) -> Iterator[Ref
         if missing := sorted(providers.keys() - set(source.names if source else ())):
             other = reader.mesh.assignments[providers[missing[0]]]
             message = f"the edge on {node} lacks the certificate for {missing[0]} that {other.id} provides"
-            fix = Fix(f"add {other.module} to {node} (see `gitmesh help edges`)")
+            fix = Fix(f"add {other.module} to {node} (see `gitmesh help replicas`)")
             if source:
                 fix = Fix(f"add the name to `extra-names` of {source.by}")
             yield Refusal(Code.ROUTE_BAD, edge.id, message, at, answers=(fix,))

@@ -374,6 +374,7 @@ class AssignmentUpdate:
             },
             unset_owners=tuple(placement.unset),
             not_run=self._runtime.not_run(self._filled),
+            kept=tuple(placement.kept),
             failed=dict(placement.failed),
             reasons=dict(placement.reasons),
             rejected=str(self._rejection or ""),

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.failed_run import NO_OUTPUT
 from gitmesh.core.model.health import (
+    SLOW_SITE_SECONDS,
     START_RETRY_SECONDS,
     Health,
     HealthSample,
@@ -73,15 +74,15 @@ def _container_health(
         return Health(HealthState.UNHEALTHY, error_reason(error), Reason.UNHEALTHY)
 
 
-def sample_sites(
-    runtime: Runtime, runs: Collection[FilledAssignment], limits: Mapping[str, float]
-) -> dict[str, PageResponse | None]:
+def sample_sites(runtime: Runtime, runs: Collection[FilledAssignment]) -> dict[str, PageResponse | None]:
     """Request the front pages in parallel. Return each assignment's response, or None without one."""
 
     def request(filled: FilledAssignment) -> tuple[str, PageResponse | None]:
-        site, limit = filled.spec.site, limits[filled.id]
+        site = filled.spec.site
         try:
-            return filled.id, runtime.request_site(filled, site, limit) if site else PageResponse()
+            return filled.id, runtime.request_site(
+                filled, site, SLOW_SITE_SECONDS
+            ) if site else PageResponse()
         except (ContainerError, OSError):  # a broken runtime says nothing about the site
             return filled.id, None
 

@@ -36,6 +36,7 @@ class Placement(Struct):
     drifted: list[str] = field(default_factory=list)
     removed: list[str] = field(default_factory=list)
     unset: list[str] = field(default_factory=list)
+    kept: list[str] = field(default_factory=list)
     failed: dict[str, str] = field(default_factory=dict)
     reasons: dict[str, Reason] = field(default_factory=dict)
     """Status reasons for the entries of `failed` that have a specific cause."""
@@ -99,6 +100,10 @@ def place_directories(
         wanted = {name: each.location} | {f"{name}/{sub}": f"{each.location}/{sub}" for sub in each.subs}
         shown = root.shown(each.location)
         try:
+            if each.replacing:
+                from gitmesh.host.data.drivers.directory import set_old_copy_aside  # lazy: rarely needed
+
+                placement.kept += set_old_copy_aside(root, each, directories.in_use)
             expected, observed = directories.observe(name, before.directories)
             decision = admit(expected, observed)
             instructions = _record_decision(directories, name, decision)

@@ -1,8 +1,8 @@
 """Replace an assignment's start-first containers while the old ones keep serving.
 
-A *candidate* starts in the free slot. Once all candidates are healthy, traffic switches to them, and the old
-containers *drain* and stop. Each step is recorded before it acts and waits only briefly. If that is not
-enough, the next pull continues.
+A *candidate* starts in the free slot. Once all candidates are healthy, and none breaks a front page that the
+old container serves, traffic switches to them, and the old containers *drain* and stop. Each step is recorded
+before it acts and waits only briefly. If that is not enough, the next pull continues.
 """
 
 from __future__ import annotations
@@ -12,14 +12,20 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from gitmesh.core.model.condition import SITE_GRACE_SECONDS, Reason
 from gitmesh.core.model.failed_run import RunOutput
 from gitmesh.core.model.frozen_text import SECRET_PART
 from gitmesh.core.model.health import (
+    SLOW_SITE_SECONDS,
     AssignmentHealth,
+    Health,
     HealthSample,
+    HealthState,
     HealthWatch,
     assess_health,
     health_timeout,
+    is_server_error,
+    is_site_broken,
 )
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.plan.compare import ContainerAction, Decision
@@ -28,12 +34,15 @@ from gitmesh.host.apply.health import with_early_failure
 from gitmesh.host.apply.overrides import has_moved_directory
 from gitmesh.host.apply.placement import Placement, place_files, prune
 from gitmesh.host.fill.result import FilledAssignment
+from gitmesh.host.node.accepted_declaration import load_specs_if_readable
 from gitmesh.host.node.home import SWITCHED
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import APPLYING, AppliedAssignment, Candidate, Drain, StateStore
 from gitmesh.host.runtimes.base import Runtime, RuntimeFile, container_files
 from gitmesh.host.runtimes.slots import declared_name, files_of_slot, in_slots, other_slot
 from gitmesh.host.runtimes.units import is_resource_unit, start_dependencies
+
+_PASSED = Health(HealthState.HEALTHY)
 
 
 class CandidateError(Exception):
@@ -111,6 +120,13 @@ class Replacement:
         all_work = True
         for slot, candidate in self.record.candidates.items():
             health = self._runtime.candidate_health(future, slot)
+            within = health_timeout(future.containers[slot].spec)
+            if health.works:
+                # A page may warm up for longer than the health check that `within` was chosen for.
+                within = max(within, SITE_GRACE_SECONDS)
+                health = self._page_health(filled, future, slot)
+                if not health.works and now - candidate.since >= within:
+                    health = self._page_health(filled, future, slot)  # that may have been its first request
             if health.works:
                 continue
             all_work = False
@@ -118,13 +134,58 @@ class Replacement:
                 restarted = {**self.record.candidates, slot: replace(candidate, since=now)}
                 self._save(replace(self.record, candidates=restarted))
                 continue
-            sample = HealthSample(slot, health, health_timeout(future.containers[slot].spec))
+            sample = HealthSample(slot, health, within)
             sample = replace(with_early_failure(self._runtime, future, sample), container=declared_name(slot))
             started = HealthWatch(filled.digest, AssignmentHealth.STARTING, candidate.since)
             watch = assess_health(started, filled.digest, [sample], now)
             if watch.state is AssignmentHealth.FAILED:
                 raise CandidateError(watch.why, health.output)
         return all_work
+
+    def _page_health(self, filled: FilledAssignment, future: FilledAssignment, slot: str) -> Health:
+        """Return a failure if the front page fails in the candidate `slot`, and works in the old container.
+
+        A page that fails in both blocks nothing, so that no fix or rollback waits behind a broken site.
+        """
+        site = future.spec.site
+        if site is None or site.container != slot or self._awaits_sibling(future, slot):
+            return _PASSED
+        new = self._runtime.request_site(future, site, SLOW_SITE_SECONDS)
+        if new is None:
+            problem = f"no answer at {site.path} within {SLOW_SITE_SECONDS} seconds"
+        elif new.problem or is_site_broken(new.status, has_content=True, has_worked=True):
+            problem = new.problem or f"HTTP {new.status} at {site.path}"
+        else:
+            return _PASSED
+        if not self._serves_page(filled):
+            return _PASSED
+        why = f"its front page fails, but works in the old container: {problem}"
+        health = Health(HealthState.UNHEALTHY, why, Reason.SITE_FAILING)
+        return health.quoting(self._runtime.running_output(future, slot))
+
+    def _awaits_sibling(self, future: FilledAssignment, slot: str) -> bool:
+        """Return whether the page may need a container that is added or updated only after the switch.
+
+        One with the page's own image, such as a worker, changes with every release, so it counts only if new.
+        """
+        running = {declared_name(name): marks for name, marks in self.record.containers.items()}
+        for name, each in future.containers.items():
+            marks = running.get(declared_name(name))
+            if marks is None or (
+                marks != each.marks and each.spec.image != future.containers[slot].spec.image
+            ):
+                return True
+        return False
+
+    def _serves_page(self, filled: FilledAssignment) -> bool:
+        """Return whether the old version's front page works, under its own host name, path and port."""
+        previous = load_specs_if_readable(StateStore(self._root), self.record.bundle).get(self._id)
+        serving = in_slots(replace(filled, spec=previous or filled.spec), self.record.slots)
+        site = serving.spec.site
+        if site is None or site.container not in serving.containers:
+            return False
+        old = self._runtime.request_site(serving, site, SLOW_SITE_SECONDS)
+        return old is not None and not old.problem and not is_server_error(old.status)
 
     def promote(self, filled: FilledAssignment, bundle: str) -> None:
         """Record the candidates as serving. From here on, pulls finish the update and never undo it."""

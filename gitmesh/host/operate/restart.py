@@ -325,6 +325,9 @@ def _restart_start_first(
         filled = last_applied(node).get(id_)
         if filled is None:
             return ()
+        if was_rejected(node.state.run_histories().get(id_), filled):  # no update would try it again
+            why = "a replacement with its latest secrets has already failed; see `gitmesh status`"
+            raise OldContainerKeptError(f"{id_} keeps serving from its old container: {why}")
         node.state.save_assignment(
             id_, replace(record, edited=tuple(sorted({*record.edited, *old.values()})))
         )

@@ -132,14 +132,21 @@ def settling_leads(
     return frozenset(found)
 
 
-def proven_here(rollout: Rollout | None, summary: ApplySummary, node: str, now: int) -> tuple[str, ...]:
-    """Return the rollout's modules whose new version was healthy here for long enough."""
+def proven_here(
+    rollout: Rollout | None, summary: ApplySummary, node: str, now: int, *, failing_pages: Mapping[str, bool]
+) -> tuple[str, ...]:
+    """Return the rollout's modules whose new version was healthy here for long enough.
+
+    `failing_pages` has the assignments whose front page fails, and whether it has ever worked. Nothing can
+    skip a lead's stage, so a page that has never worked holds no replica.
+    """
     if rollout is None or node not in rollout.first:
         return ()
     staged = {module for module, each in decode_rollouts(rollout, ()).items() if not each.is_replicated}
     works = {id_ for id_, since in summary.works.items() if now - since >= rollout.healthy}
-    proven = set(map(module_of, works - {*summary.failed_jobs, *summary.held})) & staged
-    proven.update(map(module_of, _updated_leads(rollout, summary, node) - summary.settling))
+    proven = set(map(module_of, works - {*summary.failed_jobs, *summary.held, *failing_pages})) & staged
+    leads = _updated_leads(rollout, summary, node) - summary.settling
+    proven.update(module_of(id_) for id_ in leads if not failing_pages.get(id_))
     return tuple(sorted(proven))
 
 

@@ -418,6 +418,6 @@ def test_row_60_push_size_is_limited(granted: SshMesh) -> None:
 def test_account_line_matches_the_documentation() -> None:
     from tests.real import PROJECT
 
-    shown = (PROJECT / "docs/how-to/bare-repository.md").read_text()
+    shown = (PROJECT / "docs/how-to/manual-setup.md").read_text()
     key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIEg3N5sBGa1mnqzSZ4hSQIeWhA6XUiLAyRnh4fMLBbXM"
     assert account_line(REPO, "athens", AccountSpec(key)).replace(key, "ssh-ed25519 AAAA…") in shown

@@ -22,7 +22,7 @@ from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.markers import MARKER, marker_blob, marker_in
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.runtimes import start_guard
-from tests.host.apply.test_rollback import HealthRuntime, RollbackNode
+from tests.host.apply.converging_nodes import HealthRuntime, RollbackNode
 from tests.host.sample_declaration import DECLARATION, with_assignment, with_container
 from tests.real import require
 

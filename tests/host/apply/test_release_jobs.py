@@ -39,7 +39,8 @@ from gitmesh.host.node.release_ledger import JobAttempt, forget_job_failures, re
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.runtimes.release_runner import JobState
 from gitmesh.trust import canonical
-from tests.host.apply.test_rollback import RollbackNode, mark_unhealthy
+from tests.host.apply.converging_nodes import RollbackNode
+from tests.host.apply.test_rollback import mark_unhealthy
 from tests.host.fake_node import record_operations
 from tests.host.sample_declaration import APP, DATABASE, DECLARATION, VALUES, rotated, with_assignment
 

@@ -8,7 +8,7 @@ from gitmesh.host.apply.update import apply
 from gitmesh.host.fill.holes import fill
 from gitmesh.host.node.state import ACCEPTED, StateStore
 from gitmesh.trust.declaration_bytes import declaration_blob
-from tests.host.apply.test_start_first import SwitchingRuntime
+from tests.host.apply.converging_nodes import SwitchingRuntime
 from tests.host.sample_declaration import DECLARATION, VALUES
 
 # Neither alphabetical order nor its reverse is correct for these names.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -11,97 +11,23 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Reason, Severity, escalate_overdue
 from gitmesh.core.model.declaration import ContainerSpec, Declaration, JobSpec
-from gitmesh.core.model.failed_run import RunOutput
 from gitmesh.core.model.health import AssignmentHealth, Health, HealthSample, HealthState, awaits_sibling
-from gitmesh.host.apply.converge import converge
 from gitmesh.host.apply.history import forget_failures
-from gitmesh.host.apply.summary import ApplySummary
-from gitmesh.host.data.provider_moves import stop_moving_consumers
-from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.pull.reporting.conditions import apply_conditions
 from gitmesh.trust.documents import ApplyFailure
-from tests.host.fake_node import PASSWORD_FILE, FakeRuntime, Node, record_operations
+from tests.host.apply.converging_nodes import HealthRuntime, RollbackNode
+from tests.host.fake_node import PASSWORD_FILE, record_operations
 from tests.host.sample_declaration import DATABASE, DECLARATION, STATS, VALUES, rotated, with_container
 
 pytestmark = pytest.mark.integration
 
-BAD = Health(HealthState.UNHEALTHY, "HTTP 503 at /up")
 PORT = {"health": {"tcp": 80, "within": "60s"}}
 FIRST = with_container(DECLARATION, "app@athens", "web", **PORT)
 SECOND = with_container(FIRST, "app@athens", "web", command=("serve", "--new"))
 THIRD = with_container(FIRST, "app@athens", "web", command=("serve", "--newer"))
-
-
-class HealthRuntime(FakeRuntime):
-    """A runtime whose containers are unhealthy if they are missing or their command is in `ill`."""
-
-    ill: frozenset[tuple[str, ...]] = frozenset()
-    symptom = BAD
-    restarts: tuple[int, ...] = ()
-    jobs: Mapping[str, str] = {}
-    """The app's failed jobs, with the reason."""
-
-    def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
-        return self.jobs if filled.id == "app@athens" else {}
-
-    def health(self, filled: FilledAssignment, container: str) -> Health:
-        works = filled.containers[container].command not in self.ill
-        if container not in self.running.get(filled.id, {}):
-            return Health(HealthState.UNHEALTHY, "it is not there")
-        return Health(HealthState.HEALTHY) if works else self.symptom
-
-    def restart_times(self, filled: FilledAssignment, container: str) -> tuple[int, ...]:
-        return self.restarts
-
-    def running_output(self, filled: FilledAssignment, container: str) -> RunOutput:
-        return RunOutput(tuple(map(str, filled.containers[container].command)))
-
-
-class RollbackNode(Node):
-    """A node that keeps each bundle's declaration, so that it can roll back."""
-
-    def __init__(self, path: Path) -> None:
-        super().__init__(path)
-        self.runtime: HealthRuntime = HealthRuntime(self.root)
-        self.declared: dict[str, Declaration] = {}
-        self.refusal = ""
-
-    def settle(
-        self,
-        seq: int,
-        declaration: Declaration,
-        now: int,
-        values: Values = VALUES,
-        held: tuple[str, ...] = (),
-        took: int = 0,
-        reachable: bool = True,
-    ) -> ApplySummary:
-        self.declared[f"{seq}-x"] = declaration
-
-        def earlier(bundle: str, id_: str) -> FilledAssignment | None:
-            return fill(self.declared[bundle], values).assignments.get(id_)
-
-        filled = stop_moving_consumers(declaration, values, fill(declaration, values))
-        name, clock = f"{seq}-x", lambda: now + took
-        return converge(
-            self.root,
-            self.runtime,
-            filled,
-            earlier,
-            now=now,
-            bundle=name,
-            on_hold=held,
-            clock=clock,
-            reaches_providers=lambda _: reachable,
-            provider_problem=lambda _: self.refusal,
-        )
-
-    def bundle(self) -> str:
-        """Return the name of the bundle that the app runs from."""
-        return StateStore(self.root).applied().assignments["app@athens"].bundle
 
 
 @pytest.fixture

@@ -14,10 +14,9 @@ from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, Declaration
+from gitmesh.core.model.declaration import ContainerSpec, Declaration
 from gitmesh.core.model.health import Health, HealthState
 from gitmesh.host.apply.outcome_log import record_outcomes
-from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.home import HOME, SWITCHED
@@ -28,10 +27,9 @@ from gitmesh.host.operate import boot, restart
 from gitmesh.host.pull.reporting.conditions import apply_conditions, container_errors
 from gitmesh.host.runtimes.base import text_file
 from gitmesh.trust.documents import ReportedPause
-from tests.host.apply.test_rollback import HealthRuntime, RollbackNode
+from tests.host.apply.converging_nodes import ID, SwitchingNode, SwitchingRuntime, reasons, version
 from tests.host.fake_node import SECRETS, record_operations
 from tests.host.sample_declaration import (
-    APP,
     DATABASE,
     DECLARATION,
     PASSWORD,
@@ -42,79 +40,6 @@ from tests.host.sample_declaration import (
 )
 
 pytestmark = pytest.mark.integration
-
-ID = "app@athens"
-
-
-class SwitchingRuntime(HealthRuntime):
-    """A runtime that tracks the slot with the traffic. Replaced slots have clients while it is `busy`."""
-
-    starts_containers = True
-    serving = "web_a"
-    busy = False
-    broken_slot = ""
-
-    def health(self, filled: FilledAssignment, container: str) -> Health:
-        if container == self.broken_slot:
-            return Health(HealthState.UNHEALTHY, "HTTP 500", Reason.UNHEALTHY)
-        return super().health(filled, container)
-
-    def runs(self, assignment: str, container: str) -> bool:
-        return container in self.running.get(assignment, {})
-
-    def stop(self, assignment: str, container: str) -> None:
-        if self.runs(assignment, container):
-            super().stop(assignment, container)
-
-    def start_candidate(self, filled: FilledAssignment, slot: str) -> None:
-        self.start(filled, slot)
-
-    def restart(self, filled: FilledAssignment, container: str) -> None:
-        self.asked.append(f"restart {container}")
-
-    def switch(self, assignment: str, slot: str) -> None:
-        self.asked.append(f"switch {slot}")
-        self.serving = slot
-
-    def has_connections(self, assignment: str, slot: str) -> bool:
-        return self.busy
-
-
-class SwitchingNode(RollbackNode):
-    """A node that serves version 1."""
-
-    def __init__(self, path: Path) -> None:
-        super().__init__(path)
-        self.runtime: SwitchingRuntime = SwitchingRuntime(self.root)
-        self.values = VALUES
-        self.steps: list[tuple[str, list[str]]] = []
-        """Each step that a restart announced, with the runtime's actions until then."""
-        self.pull(1, 0)
-
-    def pull(self, number: int, now: int) -> list[str]:
-        self.summary = self.settle(number, version(number), now)
-        return self.runtime.take()
-
-    def make_unhealthy(self, *numbers: int) -> None:
-        self.runtime.ill = frozenset(("serve", str(each)) for each in numbers)
-
-
-def version(number: int, update: str = "start-first") -> Declaration:
-    web = ContainerSpec(
-        "docker.io/app:1@sha256:2",
-        command=("serve", str(number)),
-        files={"/password": APP.containers["web"].files["/run/secrets/password"]},
-        health={"tcp": 80, "within": "60s"},
-        plain={"update": update},
-    )
-    worker = ContainerSpec(web.image, command=("work", str(number)))
-    return replace(
-        DECLARATION, assignments={ID: AssignmentSpec("app", containers={"web": web, "worker": worker})}
-    )
-
-
-def reasons(summary: ApplySummary) -> list[Reason]:
-    return [each.condition.reason for each in apply_conditions(version(1), summary)]
 
 
 @pytest.fixture

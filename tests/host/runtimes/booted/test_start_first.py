@@ -16,7 +16,14 @@ import pytest
 
 from gitmesh.build_info import LOCK_FILE
 from gitmesh.core.model import codec
-from gitmesh.core.model.declaration import DUAL_STACK, AssignmentSpec, Declaration, GuardSpec, PublishSpec
+from gitmesh.core.model.declaration import (
+    DUAL_STACK,
+    AssignmentSpec,
+    Declaration,
+    GuardSpec,
+    PublishSpec,
+    SiteSpec,
+)
 from gitmesh.core.model.mesh import Json
 from gitmesh.host.node.firewall import UFW_ALLOW_DNS, ufw_allow
 from tests.host.runtimes.booted.benches import with_image
@@ -70,6 +77,7 @@ class Site:
         command: tuple[str, ...] = SERVE,
         update: str = "start-first",
         check: Json = HTTP_CHECK,
+        within: str = "10m",
     ) -> None:
         ports = (
             PublishSpec(ADDRESS, OPEN, 8080, "tcp", "mesh"),
@@ -82,11 +90,12 @@ class Site:
             command=command,
             files={"/srv/index.html": text(version)},
             publish=ports,
-            health={**check, "within": "10m"},
+            health={**check, "within": within},
             plain={"update": update, "stop": {"signal": "KILL", "drain": "10m"}},
         )
         guards = (GuardSpec(ADDRESS, PROTECTED, (ADDRESS,)),)
-        app = AssignmentSpec("app", containers={"web": web, "sibling": box(self.image)}, guards=guards)
+        containers, page = {"web": web, "sibling": box(self.image)}, SiteSpec("web", 8080, "app.example.org")
+        app = AssignmentSpec("app", containers=containers, guards=guards, site=page)
         self.declare(
             {"app@athens": app, "other@athens": AssignmentSpec("other", containers={"box": box(self.image)})}
         )
@@ -240,6 +249,20 @@ def test_crashing_release_is_rejected(site: Site) -> None:
     while "rolled-back" not in site.pull():
         assert time.monotonic() < deadline
         time.sleep(5)
+    assert "updating" not in site.pull()
+    site.assert_serves("3")
+
+
+def test_release_whose_front_page_fails_is_rejected(site: Site) -> None:
+    answer = r"sleep 0.2; printf 'HTTP/1.0 500 Error\r\n\r\n'"
+    broken = ("nc", "-ll", "-p", "8080", "-e", "sh", "-c", answer)
+    site.release("broken", command=broken, check={"tcp": 8080}, within="10s")
+    deadline = time.monotonic() + 180
+    while "rolled-back" not in (conditions := site.pull()):
+        assert time.monotonic() < deadline
+        site.assert_serves("3")
+        time.sleep(10)
+    assert "HTTP 500" in conditions["rolled-back"]
     assert "updating" not in site.pull()
     site.assert_serves("3")
 
