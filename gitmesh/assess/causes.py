@@ -113,7 +113,10 @@ class Cause(Struct, frozen=True):
     def concerns(self) -> set[str]:
         """Return the affected nodes and assignments, excluding those that only fail to reach another."""
         followers = (each.subject for each in self.follow if each.reason not in UNREACHABLE)
-        return {self.condition.subject, *self.alike, *self.affects, *followers}
+        sites = (
+            e.on for e in (self.condition, *self.follow) if e.reason is Reason.AWAITS_CERTIFICATE and e.on
+        )
+        return {self.condition.subject, *self.alike, *self.affects, *followers, *sites}
 
 
 def subject_node(subject: str) -> str:
@@ -152,12 +155,8 @@ def causes_of(status: MeshStatus) -> list[Cause]:
 def preview_of(cause: Cause, status: MeshStatus) -> str | None:
     """Return the preview that a cause is confined to, or None if it may matter to other services."""
     condition = cause.condition
-    if condition.reason is Reason.AWAITS_CERTIFICATE:  # the edge reports it, with the host name
-        words = re.findall(r"[\w.-]+", condition.message)
-        for id_ in status.services.keys() & status.previews:
-            if any(url.split("/")[2] in words for url in status.services[id_].urls):
-                return id_
-    id_ = assignment_of(condition.subject)
+    owner = condition.on if condition.reason is Reason.AWAITS_CERTIFICATE else ""
+    id_ = owner or assignment_of(condition.subject)
     return id_ if id_ in status.previews else None
 
 

@@ -25,6 +25,8 @@ class Expectation(Struct, frozen=True, kw_only=True):
     commit: str = ""
     images: Mapping[str, Mapping[str, str]] = {}
     """The images that the commit pins, by assignment and container."""
+    running: Collection[str] = ()
+    """The services that the commit leaves running. If a later one stops them, the change proves nothing."""
 
     # What the reports and probes must show.
     healthy: bool = False
@@ -39,8 +41,14 @@ class Expectation(Struct, frozen=True, kw_only=True):
     """Whether a stopped service or a site without a response is not enough."""
     reporting: Collection[str] = ()
     """The nodes that must report the deployment, unless they are unreachable."""
+    removed: Collection[str] = ()
+    """The copies whose nodes must confirm that they are gone."""
+    providers: Collection[str] = ()
+    """The providers whose nodes must have applied the deployment, because it asks something new of them."""
     paused: str = ""
-    """The node that the change pauses."""
+    """The node that the change pauses. It must alter no service, because that may never start."""
+    replaces_secret: bool = False
+    """Whether the change supplies a new value for a secret."""
     revoked: Collection[str] = ()
     """The nodes that the change revokes. Their loss does not count if they only had replicas."""
     restores: Mapping[str, str] = {}
@@ -61,9 +69,11 @@ class Expectation(Struct, frozen=True, kw_only=True):
     """Narrows those to the problems of these subjects, and those that keep a deployment from a node."""
     ignored: Collection[Reason] = ()
     tolerates_earlier: bool = False
-    """Whether to leave out earlier failures of machines and of `scheduled_jobs`."""
+    """Whether to leave out earlier failures of machines, certificates, secrets and `scheduled_jobs`."""
     scheduled_jobs: Collection[tuple[str, str]] = ()
     """The assignment and name of each job that an update does not run."""
+    only_serving: Collection[str] = ()
+    """The providers whose containers the change leaves alone, so that it cannot have broken them."""
     known_failures: Collection[Condition] = ()
     """The failed backups that the change may fix, which count only after the Unix time `fixed_by`."""
     fixed_by: int = 0
@@ -118,6 +128,8 @@ class Evidence(Struct, frozen=True):
     """The error of each node that could not be asked to pull."""
     is_descendant: bool = False
     """Whether the deployed commit comes after the expected one."""
+    began: int = 0
+    """When the expected commit was first approved, or 0 if that is unknown."""
     replaced: Sequence[str] | None = ()
     """The expected commit's edits that later commits have replaced, or None if those cannot be read."""
     confirmed: Collection[str] = ()

@@ -37,7 +37,7 @@ _SILENCE = (
 )
 _UPDATE_FAILED = (
     *(Reason.ROLLED_BACK, Reason.RELEASE_FAILED, Reason.IMAGE_UNAVAILABLE, Reason.APPLY_FAILED),
-    *(Reason.VALUE_WITHHELD, Reason.AWAITS_BACKUP),
+    *(Reason.VALUE_WITHHELD, Reason.SECRET_REJECTED, Reason.AWAITS_BACKUP),
 )
 """Failures during which the previous version normally serves, so an outage needs its own alert."""
 _HARMLESS_TO_SITES = (*BACKUP_REASONS, Reason.JOB_FAILED, Reason.AWAITS_ROLLOUT, Reason.AWAITS_CERTIFICATE)

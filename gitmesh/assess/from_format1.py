@@ -24,7 +24,11 @@ _STATE_NAMES = {RunState.STARTING: STARTING, RunState.HELD: HELD, RunState.STOPP
 
 def conditions_of(report: Report, vault: str) -> Iterator[Condition]:
     """Yield the conditions in a report of any release. `vault` is the vault's assignment."""
-    yield from _conditions_from_lists(report, vault) if report.conditions is None else report.conditions
+    for one in _conditions_from_lists(report, vault) if report.conditions is None else report.conditions:
+        # Before release 0.7.0, only an edge's waits tell whose certificate is missing.
+        is_unowned = one.reason is Reason.AWAITS_CERTIFICATE and not one.on
+        waits = [each for each in report.waiting if one.message.endswith(each.on)] if is_unowned else []
+        yield from [replace(one, on=assignment_of(each.requirement)) for each in waits] or [one]
     for each in _notes_in_state(report, RunState.HELD):
         yield Condition(each.assignment, Reason.AWAITS_ROLLOUT, f"is held {each.why}")
 

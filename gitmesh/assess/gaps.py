@@ -8,11 +8,14 @@ from enum import StrEnum
 from msgspec import Struct
 
 from gitmesh.assess.backups import backups_of
+from gitmesh.assess.confirmations import UNREPORTED_STATES, confirmed_copy, has_routes, lacks_certificate
 from gitmesh.assess.expectation import Evidence, Expectation, SiteAnswer
 from gitmesh.assess.relevance import Selection
 from gitmesh.assess.serving import Serving, serving_version
-from gitmesh.assess.status import APPLIED, STOPPED, UNKNOWN, MeshStatus, NodeStatus
+from gitmesh.assess.status import STOPPED, UNKNOWN, MeshStatus, NodeStatus
+from gitmesh.core.data.handover import OUTCOMES
 from gitmesh.core.model.condition import MAIN, Reason, Severity
+from gitmesh.core.model.confirmation import CopyState
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.core.model.wal import LogState
@@ -70,10 +73,13 @@ def commit_gaps(expected: Expectation, evidence: Evidence) -> list[Gap]:
         return []
     if evidence.replaced is None:
         return [Gap(GapKind.HISTORY_UNREAD, MAIN)]
-    # Main also looks deployed if the status could not inspect it. Only a later commit replaces an image.
     kind = GapKind.REPLACED if evidence.is_descendant else GapKind.UNDEPLOYED
-    images = [Gap(kind, id_, detail) for id_, detail in _other_images(expected, status)]
-    return [*images, *(Gap(GapKind.REPLACED, MAIN, f"has another {each}") for each in evidence.replaced)]
+    differences = list(_other_images(expected, status))
+    if evidence.is_descendant:  # its removal from a node would otherwise pass for the change's success
+        own = {*expected.running} - {*expected.only_serving, *expected.images}
+        differences += [(id_, "is not assigned") for id_ in sorted(own - status.services.keys())]
+    services = [Gap(kind, id_, detail) for id_, detail in differences]
+    return [*services, *(Gap(GapKind.REPLACED, MAIN, f"has another {each}") for each in evidence.replaced)]
 
 
 def _other_images(expected: Expectation, status: MeshStatus) -> Iterator[tuple[str, str]]:
@@ -105,9 +111,7 @@ def report_gaps(expected: Expectation, evidence: Evidence, selection: Selection)
         is_expected = node.node in expected.reporting and node.node not in evidence.unreachable
         if is_expected and not node.has_accepted(status.seq):
             yield Gap(GapKind.UNREPORTED, node.node)
-        for id_, transfer in expected.restores.items():
-            if node_of(id_) == node.node and (phase := node.transfers.get(transfer)) in _OF_RESTORE:
-                yield Gap(_OF_RESTORE[phase], id_)
+        yield from _node_gaps(expected, status, node)
     for each in selection.after_rollbacks:
         if each.severity is Severity.WAITING and node_of(each.subject) not in evidence.unreachable:
             yield Gap(GapKind.ROLLING_BACK, each.subject)
@@ -117,6 +121,23 @@ def report_gaps(expected: Expectation, evidence: Evidence, selection: Selection)
     for step, description in expected.steps.items():
         if step not in evidence.confirmed:
             yield Gap(GapKind.STEP, step, description)
+
+
+def _node_gaps(expected: Expectation, status: MeshStatus, node: NodeStatus) -> Iterator[Gap]:
+    """Yield the removals, requests and restores that the node has not confirmed."""
+    for id_ in expected.removed if node.approved and not node.lists_copies else ():
+        if node_of(id_) == node.node and id_ not in node.assignments:
+            yield Gap(GapKind.NOT_REMOVED, id_)
+    if any(node.assignments.get(id_) in UNREPORTED_STATES for id_ in expected.providers):
+        yield Gap(GapKind.UNREPORTED, node.node)
+    for id_, transfer in expected.restores.items():
+        phase = node.transfers.get(transfer)
+        if node_of(id_) != node.node:
+            continue
+        if phase in _OF_RESTORE:
+            yield Gap(_OF_RESTORE[phase], id_)
+        elif transfer in status.open_transfers and phase not in OUTCOMES:
+            yield Gap(GapKind.NOT_RUNNING, id_)
 
 
 def _service_gaps(expected: Expectation, evidence: Evidence, selection: Selection) -> Iterator[Gap]:
@@ -134,19 +155,15 @@ def _service_gaps(expected: Expectation, evidence: Evidence, selection: Selectio
         ):
             ids.add(id_)
     troubled = {subject for each in selection.causes for subject in each.concerns}
+    unwanted = (CopyState.TRIED, CopyState.STOPPED) if expected.must_serve else (CopyState.TRIED,)
+    ids -= {each.condition.subject for each in selection.earlier}.intersection(expected.only_serving)
     for id_ in sorted(ids):
         node = nodes.get(node_of(id_))
-        if id_ in troubled or not (node and node.has_accepted(status.seq) and _runs(node, id_, expected)):
+        copy = confirmed_copy(status, node, id_) if node else None
+        if id_ in troubled or copy is None or copy.state in unwanted:
             yield Gap(GapKind.NOT_RUNNING, id_)
-
-
-def _runs(node: NodeStatus, id_: str, expected: Expectation) -> bool:
-    state = node.assignments.get(id_)
-    if state in (None, APPLIED, STOPPED):
-        return state == APPLIED or (state == STOPPED and not expected.must_serve)
-    # A condition that does not count, such as an earlier job's failure, still determines the state.
-    has_condition = any(each.subject == id_ for each in node.conditions)
-    return has_condition and serving_version(node, id_) is Serving.CURRENT
+        elif copy.state is CopyState.STOPPED and id_ in expected.running and evidence.is_descendant:
+            yield Gap(GapKind.REPLACED, id_, "is stopped")
 
 
 def _backup_gaps(expected: Expectation, status: MeshStatus) -> list[Gap]:
@@ -182,21 +199,27 @@ def site_gaps(expected: Expectation, evidence: Evidence) -> Iterator[Gap]:
             yield Gap(GapKind.SITE_ERROR, id_, probe.detail)
         elif probe.answer in _NOT_SERVED and expected.must_serve:
             yield Gap(GapKind.SITE_UNREACHED, id_, probe.detail)
-        if probe and site.edge in states and not _edge_serves(site.edge, probe.answer, expected, evidence):
+        if probe and site.edge in states and not _edge_serves(site.edge, id_, expected, evidence):
             yield Gap(GapKind.EDGE_DOWN, site.edge, site.url)
 
 
-def _edge_serves(edge: str, answer: SiteAnswer, expected: Expectation, evidence: Evidence) -> bool:
-    """Return whether any copy of the edge is up. Unless it has answered, that needs a current report."""
-    status = evidence.status
+def _edge_serves(edge: str, lead: str, expected: Expectation, evidence: Evidence) -> bool:
+    """Return whether the edge has answered, or its reporting copies confirm the service's routes.
+
+    A missing certificate has its own condition, which the expectation may tolerate.
+    """
+    status, confirmations = evidence.status, []
     for node in status.nodes:
         for id_ in node.assignments.keys() & status.copies_of(edge):
             version = serving_version(node, id_)
             if version is Serving.NONE or (version is Serving.STOPPED and expected.must_serve):
                 continue
-            if answer is SiteAnswer.VERIFIED or _has_current_report(node, id_, evidence):
+            if evidence.probes[lead].answer is SiteAnswer.VERIFIED:
                 return True
-    return False
+            if _has_current_report(node, id_, evidence):
+                is_excused = version is Serving.STOPPED or lacks_certificate(node, lead)
+                confirmations.append(is_excused or has_routes(status, node, id_, lead) is not False)
+    return bool(confirmations) and all(confirmations)
 
 
 def _has_current_report(node: NodeStatus, id_: str, evidence: Evidence) -> bool:

@@ -47,6 +47,11 @@ def lost_node_command(node: str, to: str | None = None) -> str:
     return f"gitmesh node remove {node} --to {to or 'NODE'} --lost"
 
 
+def abandon_commands(old: str, new: str) -> str:
+    """Return the commands that restart services whose handover a lost node can no longer confirm."""
+    return f"{revoke_lost_command(new)} --sync; gitmesh node remove {old} --cancel"
+
+
 def new_address_command(node: str) -> str:
     """Return the command that tells the mesh and the clone where a node is now."""
     return f"gitmesh node add {node} --on root@NEW_ADDRESS --public NEW_ADDRESS"

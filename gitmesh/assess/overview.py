@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Collection, Mapping, Sequence
 from functools import cached_property
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.assess.causes import Cause, causes_of, subject_node
@@ -93,8 +93,8 @@ _OVERDUE_EXPLANATIONS = {
     Reason.AWAITS_IMAGE: "the connection to the registry is slow or stalled",
     Reason.AWAITS_JOB: "the job is slow or stuck, and will be stopped at its `within` timeout",
     Reason.AWAITS_BACKEND: "the server is not responding",
-    Reason.AWAITS_CERTIFICATE: "not issued yet; the host name must reach ports 80 and 443 of this node, "
-    "unless lego's certificate covers it",
+    Reason.AWAITS_CERTIFICATE: "not issued yet; point the host name to this node in DNS and open ports 80 "
+    "and 443, or cover it with the certificate of the lego module",
     Reason.AWAITS_PROVIDER: "the provider has not confirmed, or the vault has not relayed the confirmation",
     Reason.AWAITS_VAULT: "the vault has not sealed the secret for this node",
     Reason.AWAITS_PULL: "the node is off, its timer is not running, or it cannot reach the git host",
@@ -118,6 +118,8 @@ class Overview(Struct, frozen=True, dict=True):
     causes: Sequence[Cause]
     narrowed: bool = False
     replicated: Sequence[ReplicatedService] = ()
+    instead_of_rollback: Mapping[str, Sequence[Hint]] = field(default_factory=dict)
+    """The commands for each service whose rollback would be refused or change nothing, by lead."""
 
     @classmethod
     def of(cls, status: MeshStatus) -> Overview:
@@ -190,12 +192,25 @@ class Overview(Struct, frozen=True, dict=True):
     def commands_for(self, cause: Cause) -> list[Hint]:
         """Return a cause's commands. A wait that has taken services down gets those of an overdue one."""
         condition = cause.condition
-        commands = suggested_commands(condition, self.status)
+        commands: list[Hint] = []
+        for hint in suggested_commands(condition, self.status):
+            commands += self.instead_of_rollback.get(self._rolled_back_by(hint), [hint])
         if commands or condition.severity is not Severity.WAITING or cause.down.isdisjoint(self.down):
             return commands
         if condition.reason is Reason.STARTING:
             return [_LOGS.fill(subject=condition.subject), _WATCH]
         return [*suggested_commands(replace(condition, severity=Severity.OVERDUE), self.status), _WATCH]
+
+    @property
+    def advised_rollbacks(self) -> list[str]:
+        """Return the leads of the services for which a cause suggests a rollback."""
+        hints = (hint for cause in self.causes for hint in self.commands_for(cause))
+        return sorted(set(map(self._rolled_back_by, hints)) - {""})
+
+    def _rolled_back_by(self, hint: Hint) -> str:
+        """Return the lead of the service that the command rolls back, or ""."""
+        words = hint.command.split()
+        return self.status.lead_of(words[2]) if words[:2] == ["gitmesh", "rollback"] else ""
 
     def outages_among(self, ids: Collection[str]) -> set[str]:
         """Return the services that stop without `ids`. A replicated one counts only if no copy serves."""
@@ -324,6 +339,8 @@ def _commands_for_reason(condition: Condition, status: MeshStatus) -> list[Hint]
     if condition.run:
         any_run = _LOGS.fill(subject=subject)
         hints = [logs_of_run(subject, condition.run) if each == any_run else each for each in hints]
+    if condition.reason in (Reason.NODE_SILENT, Reason.AWAITS_PULL) and subject in status.repairs:
+        hints.append(Hint(status.repairs[subject], remark="if it is permanently lost"))
     if condition.reason is Reason.TUNNEL_SILENT and condition.on:
         hints.append(Hint(new_address_command(condition.on), remark="if its address has changed"))
     if condition.reason is Reason.JOB_FAILED and (job := parse_failed_job(condition.message)):

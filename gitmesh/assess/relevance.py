@@ -14,6 +14,7 @@ from gitmesh.assess.status import REVOKED, MeshStatus, NodeStatus
 from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Condition, Reason, Severity
 from gitmesh.core.model.frozen_text import parse_failed_job
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
+from gitmesh.core.model.service_outcomes import CHANGE_FAILURES
 
 _ABSENCES = (Reason.NODE_SILENT, Reason.NODE_UNREACHABLE, Reason.NODE_UNREPORTED, Reason.AWAITS_PULL)
 _DELAYS_DELIVERY = (
@@ -22,10 +23,14 @@ _DELAYS_DELIVERY = (
 )
 """Reasons that keep a deployment from a service without naming it."""
 _OF_MACHINE = (Reason.DISK_FULL, Reason.FIREWALL_DROPS, Reason.IPV6_UNAVAILABLE, Reason.NAMES_UNRESOLVED)
+_OF_OWN_VERSION = (
+    *(*CHANGE_FAILURES, Reason.SECRET_REJECTED, Reason.SITE_FAILING),
+    *(Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY),
+)
 _OF_OLD_SECRETS = (Reason.CREDENTIAL_EXPOSED, Reason.ROTATING)
 _CLOCK_SECONDS = 5
 """How far a node's clock may be behind the controller's."""
-_PULL_SECONDS = 120
+PULL_SECONDS = 120
 """A machine's problem is dated at the start of a pull, which may then have applied the deployment."""
 
 
@@ -51,17 +56,24 @@ class Selection(Struct, frozen=True):
         return [one for each in rollbacks for one in each.follow if one.subject == each.condition.subject]
 
 
-def select(expected: Expectation, status: MeshStatus) -> Selection:
-    """Return the part of the status that decides about `expected`. Problems of main always do."""
+def select(expected: Expectation, status: MeshStatus, began: int = 0) -> Selection:
+    """Return the part of the status that decides about `expected`. Problems of main always do.
+
+    `began` is when the change was first approved, if that is known.
+    """
     nodes = Overview(status, ()).about(expected.names).status.nodes if expected.names else status.nodes
     causes = _causes_about(expected.names, nodes, status) if expected.names else Overview.of(status).causes
     if dropped := _revoked_replica_nodes(expected, status, causes):
         nodes = [each for each in nodes if each.node not in dropped]
         causes = [each for each in causes if each.condition.subject not in dropped]
-    counted = [each for each in causes if MAIN in each.concerns or _counts(each, expected, status)]
+    counted = [each for each in causes if MAIN in each.concerns or _counts(each, expected, status, nodes)]
     # A change without names may concern the machines themselves.
     changed = {*expected.names, *_assignments(nodes)} if expected.names else {each.node for each in nodes}
-    earlier = [each for each in counted if _is_earlier_failure(each, expected, status, changed)]
+    earlier = [
+        each
+        for each in counted
+        if _is_providers_own(each, expected) or _is_earlier_failure(each, expected, status, changed, began)
+    ]
     return Selection(nodes, [each for each in counted if each not in earlier], earlier)
 
 
@@ -135,17 +147,25 @@ def _without_unused_tunnels(
     return replace(status, nodes=nodes)
 
 
-def _counts(cause: Cause, expected: Expectation, status: MeshStatus) -> bool:
+def _counts(cause: Cause, expected: Expectation, status: MeshStatus, named: Sequence[NodeStatus]) -> bool:
     condition = cause.condition
     if condition.reason in (*BACKUP_REASONS, *expected.ignored):
         return False
     if _is_unrelated_preview(cause, status, expected.names):
         return False
-    if condition.reason is Reason.AWAITS_CERTIFICATE and not expected.healthy:  # the edge names the host
-        return any(each.url.split("/")[2] in condition.message for each in expected.sites.values())
+    if condition.reason is Reason.AWAITS_CERTIFICATE:
+        return _is_own_certificate(condition, expected, _assignments(named))
     if expected.concerning is None or condition.reason in _DELAYS_DELIVERY:
         return True
     return any(assignment_of(each) in expected.concerning for each in cause.concerns)
+
+
+def _is_own_certificate(wait: Condition, expected: Expectation, named: set[str]) -> bool:
+    """A certificate belongs to its service. Any change of a route also names the edge, among others."""
+    if not expected.healthy:
+        return wait.on in expected.sites
+    is_of_edge = set(map(module_of, expected.names)) <= {module_of(wait.subject)}
+    return wait.on in named or is_of_edge or not expected.tolerates_earlier
 
 
 def _is_unrelated_preview(cause: Cause, status: MeshStatus, names: Collection[str]) -> bool:
@@ -160,8 +180,16 @@ def _is_unrelated_preview(cause: Cause, status: MeshStatus, names: Collection[st
     return bool(names) or not is_starting
 
 
-def _is_earlier_failure(cause: Cause, expected: Expectation, status: MeshStatus, changed: set[str]) -> bool:
-    """Return whether the cause is older than the deployment, and leaves the `changed` subjects running.
+def _is_providers_own(cause: Cause, expected: Expectation) -> bool:
+    """Return whether a provider fails in containers that the change leaves alone, and holds up nobody."""
+    is_failure = cause.condition.reason in _OF_OWN_VERSION and cause.condition.severity.needs_attention
+    return is_failure and cause.concerns.issubset(expected.only_serving)
+
+
+def _is_earlier_failure(
+    cause: Cause, expected: Expectation, status: MeshStatus, changed: set[str], began: int
+) -> bool:
+    """Return whether the cause is older than the change, and leaves the `changed` subjects running.
 
     A service's other failures never qualify: a new version that fails like the old one inherits their time.
     """
@@ -171,8 +199,10 @@ def _is_earlier_failure(cause: Cause, expected: Expectation, status: MeshStatus,
         or cause.follow
     ):
         return False
-    age = status.approved - condition.since
+    if condition.reason in (Reason.AWAITS_CERTIFICATE, Reason.SECRET_REJECTED):
+        return began - condition.since > PULL_SECONDS and not expected.must_serve
+    age = (began or status.approved) - condition.since
     if condition.reason in _OF_MACHINE:
-        return age > _PULL_SECONDS and cause.concerns.isdisjoint(changed)
+        return age > PULL_SECONDS and cause.concerns.isdisjoint(changed)
     job = parse_failed_job(condition.message) if condition.reason is Reason.JOB_FAILED else None
     return age > _CLOCK_SECONDS and (condition.subject, job) in expected.scheduled_jobs

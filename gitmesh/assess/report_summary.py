@@ -49,8 +49,12 @@ def read_report(
     record: Record,
     now: int,
     notes: Iterable[str] = (),
+    is_excused: bool = False,
 ) -> NodeStatus:
-    """Return a node's status at `now` from its report, its `approved` slice and any extra `notes`."""
+    """Return a node's status at `now` from its report, its `approved` slice and any extra `notes`.
+
+    If the node `is_excused` from later deployments, it may still report on assignments that those removed.
+    """
     is_current = report.applied is not None and report.applied.sha256 == approved.declaration_sha256
     vault = record.holders.get("mesh-vault", "")
     states: dict[str, str] = {}
@@ -61,7 +65,11 @@ def read_report(
     blocked = blocked_remarks(report, assignments, record)
     remarks, notes = group_remarks([*_remarks(report, record, now), *blocked, *notes], assignments)
     conditions = _trusted_conditions(
-        conditions_of(report, vault), report.node, assignments, record, is_current=is_current
+        conditions_of(report, vault),
+        report.node,
+        assignments,
+        record,
+        is_current=is_current and not is_excused,
     )
     # A renamed machine may report its assignments under its old name.
     unassigned = set(map(module_of, report.runs or ())) - set(map(module_of, assignments))
@@ -81,6 +89,8 @@ def read_report(
         outcomes={id_: each for id_, each in (report.outcomes or {}).items() if node_of(id_) == report.node},
         restarts={id_: each for id_, each in (report.restarts or {}).items() if id_ in assignments},
         serving=report.serving,
+        confirmed=report.confirmed,
+        lists_copies=report.runs is not None,
         transfers={id_: each.phase for id_, each in (report.transfers or {}).items()},
         leaving=tuple(f"{module}@{report.node}" for module in sorted(unassigned)),
         failures=failures_of(report, assignments, vault),

@@ -35,6 +35,8 @@ class ServiceFacts(Struct, frozen=True):
     """The containers that publish a port."""
     hosted: tuple[str, ...] = ()
     """The IDs of its databases on hosted servers."""
+    has_page: bool = False
+    """Whether its node requests its front page."""
 
     def describe_updates(self) -> str:
         """Return the newer tags, or an empty string."""
@@ -79,6 +81,7 @@ def service_facts(declarations: Iterable[DeclarationOutline], record: Record) ->
             instance_of=record.of(leads.get(id_, id_)).instance_of,
             with_ports=tuple(name for name, each in spec.containers.items() if each.publish),
             hosted=tuple(hosted.get(id_, ())),
+            has_page=spec.site is not None,
         )
         for id_, spec in specs.items()
     }

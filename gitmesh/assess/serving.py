@@ -17,6 +17,7 @@ from gitmesh.assess.status import (
     NodeStatus,
 )
 from gitmesh.core.model.condition import BACKUP_REASONS, Reason
+from gitmesh.core.model.confirmation import CopyState
 from gitmesh.text.wording import join_with_and
 
 
@@ -51,7 +52,7 @@ _NOT_STARTED = {
 _RUNNING = {
     *(Reason.ROLLED_BACK, Reason.AWAITS_ROLLOUT, Reason.JOB_FAILED, Reason.AWAITS_CERTIFICATE),
     *(Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE, Reason.RELEASE_FAILED, *BACKUP_REASONS),
-    Reason.SITE_FAILING,
+    *(Reason.SITE_FAILING, Reason.SECRET_REJECTED),
 }
 """Reasons that cast no doubt on the service's own containers."""
 
@@ -77,9 +78,11 @@ def serving_version(node: NodeStatus, id_: str) -> Serving:
         return Serving.UNCHANGED
     if reasons - _RUNNING or state in (PAUSED, STALE, BEHIND, UNKNOWN):
         return Serving.UNKNOWN
-    if state in (ROLLED_BACK, HELD) or Reason.RELEASE_FAILED in reasons:
+    runs_earlier = any(each.serving for each in node.outcomes.get(id_, ())[-1:])
+    if state in (ROLLED_BACK, HELD) or Reason.RELEASE_FAILED in reasons or runs_earlier:
         return Serving.NONE if node.lacks_containers(id_) else Serving.PREVIOUS
-    return Serving.CURRENT
+    copy = node.confirmed.copies.get(id_) if node.confirmed else None
+    return Serving.UNKNOWN if copy and copy.state is CopyState.TRIED else Serving.CURRENT
 
 
 def serving_lines(status: MeshStatus) -> Iterator[str]:

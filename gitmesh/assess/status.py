@@ -15,6 +15,7 @@ from gitmesh.assess.uses import Use
 from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.confirmation import Confirmations
 from gitmesh.core.model.declaration_outline import BackupOutline
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_6, can_read
 from gitmesh.core.model.frozen_text import split_remark
@@ -113,6 +114,12 @@ class NodeStatus(Struct, frozen=True):
     """The recent restarts that nobody requested, by assignment and container."""
     serving: Collection[str] | None = None
     """The assignments with healthy containers behind their ports, or None if the report does not tell."""
+    confirmed: Confirmations | None = None
+    """What the node confirms about the deployed revisions, or None before format 0.7.0."""
+    outdated: Collection[str] = ()
+    """The copies on which it reported with an earlier revision or earlier secrets."""
+    lists_copies: bool = True
+    """Whether the report tells which copies the node has, so that `leaving` is complete."""
     removal_command: str = ""
     """The command that continues the unfinished removal of this lost node, or empty."""
 
@@ -127,6 +134,14 @@ class NodeStatus(Struct, frozen=True):
         return (self.age or 0) > SILENT_AFTER_SECONDS or any(
             each.reason in (Reason.NODE_SILENT, Reason.NODE_LEFT) for each in self.conditions
         )
+
+    @property
+    def is_overdue(self) -> bool:
+        """Return whether the node should have accepted the deployment by now."""
+        waits = (
+            each for each in self.conditions if (each.subject, each.reason) == (self.node, Reason.AWAITS_PULL)
+        )
+        return any(each.severity.needs_attention for each in waits)
 
     @property
     def all_notes(self) -> list[str]:
@@ -233,6 +248,10 @@ class MeshStatus(Struct, frozen=True):
     """For each node, a number that changes with its mail. Only a wait reads it."""
     copies: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """The IDs of each replicated service's copies, lead first, by that lead."""
+    repairs: Mapping[str, str] = field(default_factory=dict)
+    """The command that repairs the loss of each silent node, or for alerts of every node."""
+    open_transfers: Collection[str] = ()
+    """The IDs of the transfers that the controller does not know to have ended."""
     declared_backups: Sequence[BackupOutline] = ()
     logs: Mapping[str, LogStatus] = field(default_factory=dict)
     """The continuous backup of every database server in the mesh, even in a status of selected services."""

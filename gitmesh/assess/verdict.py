@@ -1,6 +1,7 @@
 """Judge a change by comparing its expectation with the evidence. Pure.
 
-A change is done only if no gap remains. Otherwise, the problems that count decide whether waiting can help.
+A change is done once every confirmation is present. Each missing one is a gap, and the problems that count
+then decide whether waiting can help.
 """
 
 from __future__ import annotations
@@ -120,7 +121,7 @@ class ChangeVerdict(Struct, frozen=True):
 def judge(expected: Expectation, evidence: Evidence) -> ChangeVerdict:
     """Return whether the expected change is done, waiting, failed or superseded, and why."""
     evidence = _without_later_commits(expected, evidence)
-    selection = _preferring_probes(select(expected, evidence.status), evidence)
+    selection = _preferring_probes(select(expected, evidence.status, evidence.began), evidence)
     # Until a stage is complete, the evidence for the next one may describe the previous version.
     if not (gaps := commit_gaps(expected, evidence)):
         gaps = list(report_gaps(expected, evidence, selection))

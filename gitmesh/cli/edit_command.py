@@ -175,7 +175,7 @@ class EditCommand(Struct, frozen=True):
 
     def _finish(self, base: Base, change: MeshChange, document: dict[str, Any], *, may_undo: bool) -> None:
         """Publish the change, wait for it if it is to be deployed, and print the outcome."""
-        from gitmesh.app.publish.edit_scope import affected_services, has_refusals
+        from gitmesh.app.publish.edit_scope import EditScope, affected_services, has_refusals
 
         clone, meta, was_syncing = base.clone, click.get_current_context().meta, not self.options.pr
         with report_errors_as(self.form):
@@ -191,8 +191,16 @@ class EditCommand(Struct, frozen=True):
             outcome = awaiting_merge(clone, proposal) if proposal else None
             if sync and proposal is None:
                 paused, minutes = meta.get(PAUSING, ""), self.options.wait
-                names = [paused] if paused else affected_services(clone, () if has_commits else change.files)
-                outcome = sync_with_progress(clone.folder, names, minutes, paused, judges_change=True)
+                paths = () if has_commits else change.files
+                scope = EditScope([paused]) if paused else affected_services(clone, paths)
+                outcome = sync_with_progress(
+                    clone.folder,
+                    scope.names,
+                    minutes,
+                    paused,
+                    judges_change=True,
+                    only_serving=scope.only_serving,
+                )
 
         if self.form == "json":
             synced = {"sync": outcome.document} if sync and outcome else {}
@@ -280,7 +288,8 @@ class EditCommand(Struct, frozen=True):
             )
             raise CommandError(f"{error.message}\n{advice}", "git log --patch HEAD..origin/main") from None
         if proposal is None:
-            click.echo(f"committed and pushed: {change.title}", err=True)
+            # A teammate may have pushed the same edit first.
+            click.echo(f"now on main: {change.title}", err=True)
         return proposal
 
     def _undo(self, clone: OperatorClone, change: MeshChange) -> bool:

@@ -22,7 +22,7 @@ def status_with(condition, previews=(PREVIEW,)):
 
 
 @pytest.mark.parametrize(
-    "condition", [ENDED, Condition(EDGE, Reason.AWAITS_CERTIFICATE, HOST, Severity.OVERDUE)]
+    "condition", [ENDED, Condition(EDGE, Reason.AWAITS_CERTIFICATE, HOST, Severity.OVERDUE, on=PREVIEW)]
 )
 def test_only_an_ordinary_service_notifies(condition):
     assert problems_in(Overview.of(status_with(condition, ()))).causes

@@ -20,7 +20,7 @@ from gitmesh.assess.status import MeshStatus, NodeStatus, RotationProgress
 from gitmesh.assess.uses import Use, replicated_copies
 from gitmesh.assess.verdict import Outcome, judge
 from gitmesh.assess.watchlist import WatchedSite, Watchlist, _dependents, sites_of
-from gitmesh.assess.what_if import loss_of, move_steps
+from gitmesh.assess.what_if import losses_of, move_steps
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.isolation import BlockedConnection
 from gitmesh.core.model.record import AssignmentRecord, Record, Resource
@@ -315,7 +315,7 @@ def test_single_points_include_what_the_sign_on_needs():
 
 
 def test_a_lost_lead_stops_nothing_and_is_replaced_by_a_replica():
-    loss = loss_of("delphi", list(NODES), RECORD, USES)
+    loss = losses_of(["delphi"], list(NODES), RECORD, USES)["delphi"]
     assert (loss.stop, loss.lack, loss.kept) == ([], [], [])
     assert [each for each in move_steps(loss) if each.startswith("gitmesh")] == [
         "gitmesh node revoke delphi --lost",
@@ -329,13 +329,13 @@ def test_a_lost_lead_stops_nothing_and_is_replaced_by_a_replica():
 
 def test_a_node_without_data_is_removed_by_one_command_even_without_backups():
     record = replace(RECORD, formats="0.4.0")
-    stateless, with_data = (loss_of(each, list(NODES), record, USES) for each in ("delphi", "thebes"))
+    stateless, with_data = losses_of(["delphi", "thebes"], list(NODES), record, USES).values()
     assert move_steps(stateless) == ["gitmesh node remove delphi --to athens --lost"]
     assert with_data.kept and not with_data.is_restorable
 
 
 def test_a_hosted_database_outlives_its_node():
-    own, hosted = (loss_of("thebes", list(NODES), RECORD, each) for each in (USES, HOSTED))
+    own, hosted = (losses_of(["thebes"], list(NODES), RECORD, each)["thebes"] for each in (USES, HOSTED))
     assert own.lack and own.kept and not hosted.lack and not hosted.kept
 
 

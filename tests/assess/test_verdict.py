@@ -346,9 +346,7 @@ def test_a_provider_counts_only_while_it_has_not_pulled():
 
 
 def test_only_a_sync_waits_for_the_certificates_of_other_sites():
-    own, other = (
-        waiting(EDGE, Reason.AWAITS_CERTIFICATE, f"awaits {each}") for each in (HOST, "other.example.org")
-    )
+    own, other = (waiting(EDGE, Reason.AWAITS_CERTIFICATE, on=each) for each in (SHOP, GITEA))
     assert counted(SITE, with_conditions(own, other)) == [own]
     assert counted(SYNC, with_conditions(own, other)) == [own, other]
 

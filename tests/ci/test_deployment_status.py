@@ -168,7 +168,8 @@ def test_statuses_follow_the_deployment(mirror: Mirror, monkeypatch: pytest.Monk
     world.pull("delphi")
     world.pull("sparta")
     mirror.deploy()
-    assert mirror.history(commit)[-1].startswith("failure: athens (node-silent)"), mirror.history(commit)
+    state, _, reason = mirror.history(commit)[-1].partition(":")
+    assert (state, "athens" in reason, len(mirror.history(commit))) == ("pending", True, 2)
 
     world.pull("athens")
     mirror.server.api("DELETE", "/repos/acme/mesh/collaborators/bot")

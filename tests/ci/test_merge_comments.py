@@ -6,96 +6,21 @@ from datetime import UTC, datetime
 
 import pytest
 
-from gitmesh.app.ci import COMMENTS_VARIABLE, STATUS_TOKEN_VARIABLE
+from gitmesh.app.ci import COMMENTS_VARIABLE
 from gitmesh.app.ci.feedback import deploy_with_feedback, has_pending_feedback
-from gitmesh.forge.connect import open_forge
 from gitmesh.report.status.merge_comment import is_final
-from tests.cli.mesh_setup import gitmesh
-from tests.deploy.replicated_shop import LEAD, running_shop
-from tests.forge.mock_forges import TOKEN, running_mock
+from tests.ci.merge_scene import REPOSITORY, running_scene
+from tests.deploy.replicated_shop import LEAD
 from tests.world import NODES, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
-REPOSITORY = "/repos/acme/mesh"
 OUTPUT_MARK = "<!-- output -->"
-
-
-class Scene:
-    """Version 1 of `shop` serves on three nodes. Each merge is a squashed pull request."""
-
-    def __init__(self, shop, mock):
-        self.shop, self.world, self.mock = shop, shop.world, mock
-        self.requests = mock.objects[f"{REPOSITORY}/pulls"]
-
-    def merged(self):
-        """Turn the clone's pushed commit into a pull request, and return its number."""
-        number = len(self.requests) + 1
-        commit = git(self.world.mesh, "rev-parse", "HEAD")
-        self.mock.record_merge(REPOSITORY, number, title="Change", commit=commit, merged=self.world.now)
-        return number
-
-    def merge(self, *command):
-        if command:
-            done = gitmesh(*command, "--repo", self.world.mesh)
-            assert done.exit_code == 0, done.output
-        self.world.commit_push()
-        return self.merged()
-
-    def release(self, version, fault=""):
-        if fault:
-            (self.shop.database / f"{fault}-{version}").touch()
-        self.shop.push(version)
-        return self.merged()
-
-    def revert(self, number):
-        git(self.world.mesh, "revert", "--no-commit", self.requests[number - 1]["merge_commit_sha"])
-        return self.merge()
-
-    def run(self, *nodes):
-        """Let `nodes` pull, run the controller, and return its number of requests to the forge."""
-        self.world.pass_time(10)
-        for node in nodes:
-            self.world.pull(node)
-        before = len(self.mock.requests)
-        deploy_with_feedback(self.world.controller(), 0)
-        return len(self.mock.requests) - before
-
-    def settle(self):
-        self.run()
-        for _ in range(8):
-            if has_pending_feedback(self.world.controller()):
-                self.run(*NODES)
-
-    def statuses(self, number):
-        return self.mock.objects[f"{REPOSITORY}/statuses/{self.requests[number - 1]['merge_commit_sha']}"]
-
-    def state(self, number):
-        return self.statuses(number)[-1]["state"]
-
-    def comment(self, number):
-        (only,) = self.mock.objects[f"{REPOSITORY}/issues/{number}/comments"]
-        return only["body"]
-
-    def lose_ledger(self):
-        (self.world.folder / "controller.posted.json").unlink()
 
 
 @pytest.fixture
 def scene(tmp_path, monkeypatch):
-    with running_shop(tmp_path, int(time.time())) as shop, running_mock("github") as mock:
-        monkeypatch.setattr("time.time", lambda: float(shop.world.now))
-        forge = open_forge("github", f"{mock.url}/acme/mesh", TOKEN)
-        forge.create()
-        (tmp_path / "login").write_text(f"github {forge.url} {TOKEN}")
-        monkeypatch.setenv(STATUS_TOKEN_VARIABLE, str(tmp_path / "login"))
-        monkeypatch.setenv(COMMENTS_VARIABLE, "merged")
-        shop.push(1)
-        shop.step()
-        shop.step()
-        made = Scene(shop, mock)
-        made.settle()
+    with running_scene(tmp_path, monkeypatch) as made:
         yield made
-    (tmp_path / "login").unlink()
 
 
 def test_a_release_that_never_served_is_never_green(scene):
@@ -116,6 +41,7 @@ def test_a_release_that_never_served_is_never_green(scene):
     assert (scene.state(bad), scene.state(revert)) == ("failure", "success")
     assert "migrate" in scene.comment(bad) and "git revert" not in scene.comment(bad)
     assert f"Reverted by [#{revert}]({scene.mock.url}/pull/{revert})" in scene.comment(bad)
+    assert f"[#{bad}]" not in scene.comment(revert), "a fix does not overlap with what it fixes"
     assert not any("release-job-failed" in each["description"] for each in scene.statuses(revert))
     assert (scene.comment(harmless), len(scene.statuses(harmless))) == (finished, 1)
 
@@ -235,10 +161,11 @@ def test_output_is_posted_only_while_the_repository_is_private(scene):
 def test_a_failure_outlasts_a_later_change_of_its_service(scene):
     bad = scene.release(2, "fails")
     scene.settle()
-    shown = scene.comment(bad), len(scene.statuses(bad))
-    scene.merge("rotate", "shop@athens.token")
+    posted = len(scene.statuses(bad))
+    later = scene.merge("rotate", "shop@athens.token")
     scene.settle()
-    assert scene.state(bad) == "failure" and (scene.comment(bad), len(scene.statuses(bad))) == shown
+    assert {each["state"] for each in scene.statuses(bad)[posted - 1 :]} == {"failure"}
+    assert f"[#{later}]" in scene.comment(bad) and f"[#{bad}]" in scene.comment(later)
 
 
 @pytest.mark.parametrize("status", [403, pytest.param(404, marks=pytest.mark.system)])
@@ -261,7 +188,7 @@ def test_a_rejected_status_blocks_no_other_and_is_retried_later(scene, status):
 @pytest.mark.system
 def test_other_kinds_of_change(scene):
     for command, expected in (
-        ("rotate shop@athens.token", "with its new secret"),
+        ("rotate shop@athens.token", "with the requested secret"),
         ("node pause sparta --reason repairs --until 2099-01-01", "sparta is paused"),
         ("node resume sparta", "applied on sparta"),
         ("stop shop --no-sync", "stopped"),

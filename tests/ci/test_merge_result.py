@@ -8,13 +8,13 @@ from msgspec.structs import replace
 
 from gitmesh.app.ci.ledger import MergedChange
 from gitmesh.app.ci.poster import Poster
-from gitmesh.assess.expectation import ExpectedSite
 from gitmesh.assess.history import HistoryEntry, HistoryEvent
 from gitmesh.assess.merge_result import MergeScope, expect_merge, judge_merge, judge_replaced
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.verdict import ChangeState
 from gitmesh.core.model.condition import Reason, Severity, retry_advice
 from gitmesh.core.model.failed_run import FailedRun
+from gitmesh.core.model.revision import RevisionPart
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
 from gitmesh.forge.base import STATUS_LENGTH, MergedRequest
 from gitmesh.forge.client import ForgeError
@@ -24,15 +24,13 @@ from gitmesh.report.status.merge_comment import MARKER, CommentFacts, render_com
 from gitmesh.report.status.mesh import render
 from gitmesh.report.status.verdict import brief_stage
 from tests.app.waiting.scripted_nodes import SEQ, failed, waiting
-from tests.app.waiting.shop_mesh import EDGE, NEW, SHOP, THEIRS, reports
+from tests.app.waiting.shop_mesh import NEW, SHOP, THEIRS, reports
 from tests.forge.mock_forges import TOKEN, running_mock
 
 SCOPE = MergeScope(
     commit="c" * 40,
     services={SHOP: HistoryEvent.CHANGED},
     running=[SHOP],
-    sites={SHOP: ExpectedSite("https://shop.example.org", EDGE)},
-    checked=[SHOP],
 )
 HOSTILE = ("````", "/merge", "@all fixes #1 <img src=x> <!-- advice -->", "\r/close", "ada@example.org")
 
@@ -45,9 +43,9 @@ def result_in(status, scope=SCOPE):
     return judge_merge(scope, expect_merge(scope, status), status)
 
 
-def with_site_result(result, **fields):
+def with_site_result(result, has_page=True, **fields):
     status = on_athens(outcomes={SHOP: [ConfigOutcome(1, 9, result, 0, **fields)]})
-    facts = replace(status.services[SHOP], urls=("https://shop.example.org",))
+    facts = replace(status.services[SHOP], has_page=has_page)
     return replace(status, services={**status.services, SHOP: facts})
 
 
@@ -70,7 +68,9 @@ def test_live_needs_an_answer_from_the_site():
     status = with_site_result(ConfigResult.HEALTHY)
     live = render_comment(result_in(status), CommentFacts(seconds=42))
     assert "Live 42 s" in live and "<https://shop.example.org>" in live
-    unchecked = render_comment(result_in(status, replace(SCOPE, checked=[])), CommentFacts())
+    unchecked = render_comment(
+        result_in(with_site_result(ConfigResult.HEALTHY, has_page=False)), CommentFacts()
+    )
     assert "unverified" in unchecked and "live" not in unchecked.lower()
 
 
@@ -141,7 +141,14 @@ def test_a_crash_is_shown_if_it_is_reverted_before_its_result(posting, crash, ou
     def reverted(newest_approval):
         outcomes = {SHOP: [ConfigOutcome(newest_approval, newest_approval, outcome, 0)]}
         status = on_athens(replace(crash, run=FailedRun("web", 1, 2, ("boom",))), outcomes=outcomes)
-        entry = Mock(HistoryEntry, service=SHOP, approval=9, result=outcome, reason=crash.reason)
+        entry = Mock(
+            HistoryEntry,
+            service=SHOP,
+            approval=9,
+            result=outcome,
+            reason=crash.reason,
+            parts={RevisionPart.CONFIG},
+        )
         return judge_replaced([entry], ["an edit"], status)
 
     mock, post, settings = posting

@@ -36,7 +36,8 @@ def check_stages(
 def as_deployed(checkout: Checkout) -> Checkout:
     """Return the checkout as it would be after its deployment, once all moves and restores have succeeded."""
     record = checkout.resolve()[0].record
-    facts = {f"{id_}:{TransferPhase.DONE}" for id_ in record.transfers}
+    outcomes = {False: TransferPhase.DONE, True: TransferPhase.CANCELLED}
+    facts = {f"{id_}:{outcomes[each.spec.cancelled]}" for id_, each in record.transfers.items()}
     facts.update(unconfirmed_moves(record), *(each.ran_as for each in record.assignments.values()))
     facts.update(former_lead_facts(record), removed_replica_facts(record))
     return replace(checkout, record=apply_confirmations(record, facts))

@@ -120,11 +120,7 @@ def _post_results(
     if not (due := [each for each in ledger.changes if has_moved or _may_change(each, origin.now)]):
         return
     with origin.lock():
-        observer = MergeObserver(origin, outcome, tip, list(ledger.changes))
-        judged = [(each, observer.judge(each)) for each in due]
-        results = [
-            (each, result) for each, result in judged if result.is_final or not observer.is_overtaken(each)
-        ]
+        results = MergeObserver(origin, outcome, tip, list(ledger.changes)).judge_all(due)
     forge.api.limit_time(_API_SECONDS)
     shown = [change.shown for change, _ in results]
     for change, result in results:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -38,6 +39,16 @@ class MergedChange(Struct, kw_only=True):
     request: MergedRequest | None = None
     scope: MergeScope | None = None
     """None until it is deployed."""
+    overlaps: list[str] = field(default_factory=list)
+    """The commits of the changes that share a service with it."""
+    refusals: set[tuple[str, str]] | None = None
+    """The code and subject of each refusal that it has introduced, once main has been refused."""
+    replaced_files: tuple[tuple[str, ...], Sequence[str]] = ((), ())
+    """The files in which later commits have replaced its edits, and the services that depend on those."""
+    overridden_at: tuple[str, Sequence[str]] = ("", ())
+    """A deployed commit, and the services in which later commits have overridden the change there."""
+    revertible_at: tuple[str, bool] = ("", False)
+    """A commit of main, and whether a revert would work there."""
 
     # What the forge shows.
     state: ChangeState = ChangeState.WAITING
@@ -45,6 +56,7 @@ class MergedChange(Struct, kw_only=True):
     """A digest of the posted result, without the parts that change while the situation lasts."""
     commented: str = ""
     """The same for the comment, which the forge may accept without the status."""
+    has_final_comment: bool = False
     rejected: RejectedPost | None = None
     status_count: int = 0
     comment_id: int | None = None

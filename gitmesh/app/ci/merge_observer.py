@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from contextlib import suppress
 from functools import cached_property
 
 from msgspec.structs import replace
 
+from gitmesh.app.ci.change_edits import ChangeEdits
 from gitmesh.app.ci.ledger import MergedChange
 from gitmesh.app.ci.merge_scope import find_scope
 from gitmesh.app.status.mesh_status import PublishedMesh, deployment_status, fetch_into_cache
@@ -14,16 +16,24 @@ from gitmesh.app.status.service_history import ServiceHistory
 from gitmesh.app.waiting.pushed_change import replaced_edits, tolerating_earlier_failures
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.assess.history import HistoryEntry, with_outcomes
-from gitmesh.assess.merge_result import MergeResult, MergeScope, expect_merge, judge_merge, judge_replaced
+from gitmesh.assess.merge_result import (
+    MergeResult,
+    MergeScope,
+    expect_merge,
+    has_revertible_parts,
+    judge_merge,
+    judge_replaced,
+)
 from gitmesh.assess.status import MeshStatus
 from gitmesh.assess.verdict import ChangeState
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.refusal import Refusal
 from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.deploy.run import DeployResult
-from gitmesh.repo.git.history import files_at
 from gitmesh.repo.git.log import is_ancestor
-from gitmesh.repo.git.run import RepoError
+from gitmesh.repo.git.run import PushDeclinedError, RemoteError, RepoError
 from gitmesh.repo.git.tree import changed_files
-from gitmesh.trust.canonical import digest
+from gitmesh.text.wording import join_with_and
 from gitmesh.trust.errors import VerificationError
 
 _NO_SERVICE = MergeResult(ChangeState.DONE, "no service is affected")
@@ -39,12 +49,33 @@ class MergeObserver:
         self._changes = changes
         self._statuses: dict[frozenset[str], MeshStatus] = {}
 
-    def judge(self, change: MergedChange) -> MergeResult:
-        """Return the change's result, and store its scope in `change` once it is deployed."""
-        if not is_ancestor(self._cache, change.commit, self._tip):
+    def judge_all(self, changes: Sequence[MergedChange]) -> list[tuple[MergedChange, MergeResult]]:
+        """Return the results to show, and store each change's scope in it once it is deployed."""
+        for change in changes:  # a result depends on the later changes of its services
+            with suppress(RepoError):  # the change's own result reports it
+                if self._is_on_main(change) and self._is_deployed(change) and self._paths(change):
+                    self._scope_of(change)
+        judged = [(each, self._judge(each)) for each in changes]
+        # A pause or a later deployment hides a failure without ending it.
+        hidden = (ChangeState.FAILED, ChangeState.WAITING)
+        shown = [(change, result) for change, result in judged if (change.state, result.state) != hidden]
+        return [(change, replace(result, overlaps=tuple(change.overlaps))) for change, result in shown]
+
+    def _judge(self, change: MergedChange) -> MergeResult:
+        if not self._is_on_main(change):
             return judge_replaced((), ["main no longer has this commit"])
         result = self._judge_on_main(change)
-        return self._with_replacing_commit(change, result) if result.replaced else result
+        if result.replaced:
+            return self._with_replacing_commit(change, result)
+        if result.is_suspect and result.can_be_reverted:
+            return replace(result, can_be_reverted=self._can_be_reverted(change, result.scope))
+        return result
+
+    def _can_be_reverted(self, change: MergedChange, scope: MergeScope) -> bool:
+        if change.revertible_at[0] != self._tip:
+            works = has_revertible_parts(scope) and self._edits(change).can_be_reverted(self._tip)
+            change.revertible_at = self._tip, works
+        return change.revertible_at[1]
 
     def _with_replacing_commit(self, change: MergedChange, result: MergeResult) -> MergeResult:
         paths = self._paths(change)
@@ -57,9 +88,10 @@ class MergeObserver:
 
     def _judge_on_main(self, change: MergedChange) -> MergeResult:
         if not self._is_deployed(change):
-            if replaced := self._replaced(change, self._tip):
-                return judge_replaced((), replaced)
-            return self._judge_undeployed(change)
+            result, replaced = self._judge_undeployed(change), self._replaced_paths(change, self._tip)
+            if replaced and (result.is_final or replaced == self._paths(change)):
+                return judge_replaced((), self._replaced(change, self._tip))
+            return result
         if not self._paths(change):
             return _NO_SERVICE
         try:
@@ -68,59 +100,143 @@ class MergeObserver:
             cause = error.message.partition("\n")[0]
             return MergeResult(ChangeState.WAITING, f"cannot read the node reports: {cause}")
 
-    def is_overtaken(self, change: MergedChange) -> bool:
-        """Return whether a failed change's services have changed again, so new problems are not its own."""
-        if change.state is not ChangeState.FAILED or (scope := change.scope) is None:
-            return False
-        return any(self._history.entries(lambda id_: id_ in scope.services, after=scope.approval))
+    def _scope_of(self, change: MergedChange) -> MergeScope:
+        """Return the change's scope. A new one also links it with the unfinished changes of its services."""
+        if change.scope is None:
+            scope = find_scope(self._cache, change, self._history)
+            for other in self._changes:
+                if not other.scope or scope.services.keys().isdisjoint(other.scope.services):
+                    continue
+                has_failed = other.state is ChangeState.FAILED or other.failure_account
+                if not (has_failed and self._replaced(other, change.commit)):  # a fix is linked anyway
+                    other.overlaps.append(change.commit)
+                    change.overlaps.append(other.commit)
+            change.scope = scope
+        return change.scope
 
     def _judge_deployed(self, change: MergedChange) -> MergeResult:
-        published = self._published
-        scope = change.scope = change.scope or find_scope(change, self._history, published)
-        if replaced := self._replaced(change, self._deployed_commit):
-            return self._judge_replaced(change, scope, replaced)
-        if not (scope.services or scope.nodes):
+        """Judge the services in which no later commit has replaced the change. Only they can still fail."""
+        scope = self._scope_of(change)
+        commits = self._first_and_last_deployed(scope)
+        replaced = list(dict.fromkeys(edit for each in commits for edit in self._replaced(change, each)))
+        if not (scope.services or scope.nodes or replaced):
             return _NO_SERVICE
-        status = self._status(self._recent_enough(scope))
-        expected = tolerating_earlier_failures(expect_merge(scope, status), published.checkout.mesh)
-        result = judge_merge(scope, expected, status)
-        if result.replaced:
-            return self._judge_replaced(change, scope, result.replaced)
-        return result
+        gone = self._replaced_services(change, scope) if replaced else ()
+        rest = scope.without(gone) if replaced else scope
+        while rest.services or not replaced:
+            status = self._status(self._recent_enough(scope))
+            expected = tolerating_earlier_failures(expect_merge(rest, status), self._published.checkout.mesh)
+            result = judge_merge(rest, expected, status)
+            if result.state is ChangeState.WAITING:
+                return result
+            lost = result.replaced_services or [
+                e for e in self._overridden(change, scope) if e in rest.services
+            ]
+            if not (lost or result.is_final):
+                return result
+            if not lost:
+                is_whole = not gone and rest.services == scope.services
+                return result if is_whole else self._judge_replaced(change, scope, replaced, result)
+            replaced += result.replaced or [f"a later commit overrides its effect on {id_}" for id_ in lost]
+            rest = rest.without(lost)
+        return self._judge_replaced(change, scope, replaced)
 
-    def _judge_replaced(self, change: MergedChange, scope: MergeScope, edits: Sequence[str]) -> MergeResult:
+    def _first_and_last_deployed(self, scope: MergeScope) -> list[str]:
+        """An edit that its first deployment lacked is outside the scope, even if a later one restores it."""
+        first = (each.commit for each in self._history.approvals if each.seq == scope.approval)
+        return list(dict.fromkeys((*first, self._deployed_commit)))
+
+    def _replaced_services(self, change: MergedChange, scope: MergeScope) -> Collection[str]:
+        """Return the services that depend on the files whose edits are replaced.
+
+        Those that were replaced before their deployment are outside the scope, and have only a name.
+        """
+        commits = self._first_and_last_deployed(scope)
+        replaced = {path for each in commits for path in self._replaced_paths(change, each)}
+        paths = tuple(each for each in self._paths(change) if each in replaced)
+        if paths == self._paths(change):
+            return scope.services
+        if change.replaced_files[0] != paths:
+            names = self._edits(change).services_altered_by(paths)
+            in_scope = [e for e in scope.services if names is None or module_of(e) in names]
+            undeployed = (names or set()) - set(map(module_of, in_scope))
+            change.replaced_files = (paths, [*in_scope, *sorted(undeployed)])
+        return change.replaced_files[1]
+
+    def _overridden(self, change: MergedChange, scope: MergeScope) -> Sequence[str]:
+        commit = self._deployed_commit
+        if change.overridden_at[0] != commit:
+            change.overridden_at = commit, self._overridden_services(change, scope, commit)
+        return change.overridden_at[1]
+
+    def _overridden_services(self, change: MergedChange, scope: MergeScope, commit: str) -> list[str]:
+        if change.commit == commit:
+            return []
+        parts = {id_: scope.parts_of(id_) for id_ in scope.services}
+        return self._edits(change).overridden_services(self._first_and_last_deployed(scope)[0], commit, parts)
+
+    def _judge_replaced(
+        self, change: MergedChange, scope: MergeScope, edits: Sequence[str], rest: MergeResult | None = None
+    ) -> MergeResult:
+        """`rest` is the success of the services in which the change is not replaced."""
         entries = self._past_entries(change, scope)
-        return judge_replaced(entries, edits, self._status(frozenset()) if entries else None)
+        result = judge_replaced(entries, edits, self._status(frozenset()) if entries else None, scope.copies)
+        if rest is None or result.state is not ChangeState.SUPERSEDED:
+            return result
+        confirmed = join_with_and(rest.scope.services)
+        return replace(
+            result, reason=f"a later commit replaced a part of it, and the rest is done: {confirmed}"
+        )
 
     def _judge_undeployed(self, change: MergedChange) -> MergeResult:
         outcome = self._outcome
         if isinstance(outcome, Exception):
             cause = str(outcome).partition("\n")[0]
+            if isinstance(outcome, RemoteError) and not isinstance(outcome, PushDeclinedError):
+                return MergeResult(ChangeState.WAITING, f"waiting: the git host is unavailable: {cause}")
             return MergeResult(ChangeState.FAILED, f"the deploy failed: {cause}")
         if outcome.refusals:
             return self._judge_refused(change, outcome)
         if outcome.held is None:
             return _NO_SERVICE  # main resolves to what is already deployed
-        state = ChangeState.FAILED if outcome.held.refused else ChangeState.WAITING
-        return MergeResult(state, f"{outcome.held.message}: {outcome.held.command}")
+        reason = f"{outcome.held.message}: {outcome.held.command}"
+        if not outcome.held.refused:
+            return MergeResult(ChangeState.WAITING, reason)
+        return self._blame(change, self._undeployed[:1], reason)
 
     def _judge_refused(self, change: MergedChange, outcome: DeployResult) -> MergeResult:
-        """Blame the changes that edited a refused file. Any others only wait for main to be fixed."""
-        files = {each.at.file for each in outcome.refusals}
-        undeployed = [each for each in self._changes if not self._is_deployed(each)]
-        suspects = [each for each in undeployed if self._paths(each)] or undeployed
-        culprits = (
-            [each for each in suspects if files.intersection(self._paths(each))]
-            or [each for each in suspects if each.state is ChangeState.FAILED]
-            or suspects
-        )
-        if change not in culprits:
-            reason = f"waiting: main is refused because of commit {culprits[0].commit[:12]}"
-            return MergeResult(ChangeState.WAITING, reason) if self._paths(change) else _NO_SERVICE
-        own = [each for each in outcome.refusals if each.at.file in self._paths(change)]
-        first = (own or outcome.refusals)[0]
+        """Blame the changes that have introduced a refusal, or else the oldest one that is not deployed."""
+        own = {each.commit: self._own_refusals(each, outcome.refusals) for each in self._undeployed}
+        culprits = [each for each in self._undeployed if own[each.commit]]
+        first = (own.get(change.commit) or outcome.refusals)[0]
         reason = f"refused[{first.code.value}] {first.subject}: {first.message} (in {first.at.file})"
-        return MergeResult(ChangeState.FAILED, reason)
+        fix = "".join(f"; to fix it: {each.command or each.text}" for each in first.answers[:1])
+        return self._blame(change, culprits or self._undeployed[:1], reason + fix)
+
+    def _own_refusals(self, change: MergedChange, refusals: Sequence[Refusal]) -> list[Refusal]:
+        if change.refusals is None:
+            change.refusals = self._edits(change).new_refusals()
+        return [each for each in refusals if (each.code, each.subject) in change.refusals]
+
+    def _blame(self, change: MergedChange, culprits: Sequence[MergedChange], reason: str) -> MergeResult:
+        """Fail the `culprits` of a refused main. Any other change only waits for main to be fixed."""
+        if change in culprits:
+            return MergeResult(ChangeState.FAILED, reason, is_suspect=True)
+        if not self._paths(change):
+            return _NO_SERVICE
+        return MergeResult(ChangeState.WAITING, "waiting: main is refused", blocked_by=culprits[0].commit)
+
+    @cached_property
+    def _undeployed(self) -> list[MergedChange]:
+        on_main = [each for each in self._changes if self._is_on_main(each)]
+        undeployed = [each for each in on_main if not self._is_deployed(each)]
+        return [each for each in undeployed if self._paths(each)] or undeployed
+
+    def _edits(self, change: MergedChange) -> ChangeEdits:
+        return ChangeEdits(self._cache, change, self._state.record)
+
+    def _is_on_main(self, change: MergedChange) -> bool:
+        return is_ancestor(self._cache, change.commit, self._tip)
 
     def _is_deployed(self, change: MergedChange) -> bool:
         if change.scope is not None:
@@ -133,24 +249,31 @@ class MergeObserver:
     def _replaced(self, change: MergedChange, later: str) -> list[str]:
         return list(replaced_edits(self._cache, change.base, change.commit, later, self._paths(change)))
 
+    def _replaced_paths(self, change: MergedChange, later: str) -> tuple[str, ...]:
+        edited_again = set(changed_files(self._cache, change.commit, later))
+        paths = (each for each in self._paths(change) if each in edited_again)
+        return tuple(
+            e for e in paths if any(replaced_edits(self._cache, change.base, change.commit, later, [e]))
+        )
+
     def _past_entries(self, change: MergedChange, scope: MergeScope) -> list[HistoryEntry]:
         """Return the change's entries in `gitmesh history`, or none if it was replaced before it deployed."""
         found = self._history.entries(lambda id_: id_ in scope.services, after=scope.approval - 1)
-        entries = [each for each in found if each.approval == scope.approval]
+        entries = [replace(e, parts=scope.parts_of(e.service)) for e in found if e.approval == scope.approval]
         if not entries or self._replaced(change, entries[0].commit):
+            return []
+        if self._overridden_services(change, scope, entries[0].commit):
             return []
         return with_outcomes(entries, self._status(frozenset()), {})
 
     def _recent_enough(self, scope: MergeScope) -> frozenset[str]:
-        """Return the nodes that have applied the change, but not yet the deployments that followed it."""
-        published, found = self._published, set()
-        for node, report in published.reports(published.nodes()).items():
-            if report.applied and scope.deploy <= report.deploy_seq < published.head.deploy.seq:
-                since = (each for each in self._history.approvals if each.seq >= scope.approval)
-                blobs = files_at(self._cache, [f"{each.at}:nodes/{node}/declaration.json" for each in since])
-                if report.applied.sha256 in [digest(each) for each in blobs if each]:
-                    found.add(node)
-        return frozenset(found)
+        """Return the nodes that have the change, lack later deployments, and confirm their revisions."""
+        published = self._published
+        reports = published.reports(published.nodes()).values()
+        with_change = (
+            each for each in reports if scope.deploy <= each.deploy_seq < published.head.deploy.seq
+        )
+        return frozenset(each.node for each in with_change if each.applied and each.confirmed)
 
     def _status(self, recent_enough: frozenset[str]) -> MeshStatus:
         if recent_enough not in self._statuses:

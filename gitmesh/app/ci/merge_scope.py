@@ -1,103 +1,191 @@
-"""Find the services and nodes that a merged change altered, from the deployment that first had it."""
+"""Find the services whose revisions a merged change altered, in the deployment that first had it."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import takewhile
 from pathlib import Path
 
+from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.app.ci.change_edits import ChangeEdits
 from gitmesh.app.ci.ledger import MergedChange
-from gitmesh.app.nodes.site import expect_sites
-from gitmesh.app.status.mesh_status import PublishedMesh
 from gitmesh.app.status.service_history import ServiceHistory
-from gitmesh.app.waiting.pushed_change import sites_of, with_commit
-from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.local_git import committed_bytes
-from gitmesh.assess.expectation import Expectation
+from gitmesh.app.waiting.pushed_change import new_images
+from gitmesh.app.workspace.deploy_files import deploy_files
 from gitmesh.assess.history import HistoryEvent
 from gitmesh.assess.merge_result import MergeScope
-from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.replicas import copy_ids
+from gitmesh.core.model.revision import Revision, RevisionPart, altered_revisions, read_revisions
 from gitmesh.core.model.schedule import RELEASE
 from gitmesh.deploy.remote_state import first_deploy_of_approval
+from gitmesh.repo.git.approved_commit import PastApproval
+from gitmesh.repo.git.last_record import record_at
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.run import RepoError
 from gitmesh.repo.git.tree import changed_files
-from gitmesh.repo.yaml.document import read
-from gitmesh.trust.documents import NodeState
+
+_Altered = Mapping[str, frozenset[RevisionPart]]
+_Files = Mapping[str, bytes]
+_Revisions = Mapping[str, Revision]
 
 
-def find_scope(change: MergedChange, history: ServiceHistory, published: PublishedMesh) -> MergeScope:
-    """Return the scope of a deployed change. Raises `RepoError`.
+class _Effect(Struct, frozen=True):
+    """One change's share of a deployment: the `altered` revisions and the changed `paths` of its files."""
 
-    Several changes may share a deployment. A service belongs to those that edited its own files or, if none
-    did, to those that edited shared files, such as mesh.yaml.
-    """
-    cache = published.checkout.folder
+    altered: _Altered
+    paths: Collection[str]
+    with_secrets: Collection[str]
+    """The names of the services whose new secrets are known to be this change's."""
+    with_same_hosts: Collection[str]
+    """The names of those that keep their host names, as a moved service may despite its new ID."""
+
+
+def find_scope(cache: Path, change: MergedChange, history: ServiceHistory) -> MergeScope:
+    """Return the scope of a deployed change. Raises `RepoError`."""
+    approval = _first_approval(cache, change, history)
+    edits = ChangeEdits(cache, change, record_at(cache, f"{approval.at}^"))
+    old, new = next(history.revisions_around([approval]))
+    deployed = altered_revisions(old, new)
+    own = _own_effect(edits, approval, history, old, new)
+
+    entries = history.entries(lambda _: True, after=approval.seq - 1)
+    events = {each.service: each.event for each in entries if each.approval == approval.seq}
+    parts = _under_deployed_leads(own.altered, deployed, events)
+    for id_ in parts:
+        if module_of(id_) in own.with_same_hosts:
+            parts[id_] -= {RevisionPart.HOSTS}
+    before, after = edits.before.mesh, edits.after.mesh
+    assigned = [id_ for id_ in parts if id_ in after.assignments]
+    secrets = [id_ for id_ in parts if module_of(id_) in own.with_secrets]
+    edited_nodes = {name for name, node in after.nodes.items() if _is_edited(edits, node.at.file)}
+    changed_nodes = {path.split("/")[1] for path in own.paths}
+    return MergeScope(
+        approval=approval.seq,
+        deploy=first_deploy_of_approval(cache, approval.at),
+        time=approval.issued,
+        commit=change.commit,
+        services={id_: events.get(id_, HistoryEvent.CHANGED) for id_ in parts},
+        parts=parts,
+        renewed=[id_ for id_ in secrets if id_ in old and id_ in new and new[id_].renews_secret(old[id_])],
+        copies=sorted(
+            {id_ for lead in deployed.keys() & {*own.altered, *parts} for id_ in _copies(lead, old, after)}
+        ),
+        nodes=sorted(edited_nodes if own.altered else edited_nodes | changed_nodes),
+        images=new_images(before, after, assigned),
+        running=[id_ for id_ in assigned if not after.assignments[id_].stopped],
+        migrating=[id_ for id_ in assigned if _has_release_job(after, id_)],
+        supplied=sorted(name for name, file in after.handed.items() if before.handed.get(name, file) != file),
+        paused=next(_newly_paused(before, after), ""),
+    )
+
+
+def _first_approval(cache: Path, change: MergedChange, history: ServiceHistory) -> PastApproval:
     with_change = list(takewhile(lambda e: is_ancestor(cache, change.commit, e.commit), history.approvals))
     if not with_change:
         raise RepoError("the deploy branch does not show which deployment had this commit")
-    first = with_change[-1]
-    entries = history.entries(lambda _: True, after=first.seq - 1)
-    events = {each.service: each.event for each in entries if each.approval == first.seq}
-    paths = set(changed_files(cache, change.base, change.commit))
-    together = changed_files(cache, history.commit_before(first), first.commit)
+    return with_change[-1]
 
-    services = {id_: event for id_, event in events.items() if history.own_files(id_, paths)}
-    shared = paths.difference(*(history.own_files(id_, paths) for id_ in services))
-    if shared:
-        services |= {id_: event for id_, event in events.items() if not history.own_files(id_, together)}
-    # The history has no entry for some edits of an assignment, such as new replicas or a restore.
-    for id_ in published.record.assignments:
-        if f"assignments/{node_of(id_)}/{module_of(id_)}.yaml" in shared:
-            services.setdefault(id_, HistoryEvent.CHANGED)
-    edited = [node for node in sorted(published.nodes()) if f"nodes/{node}.yaml" in paths]
-    nodes = sorted({*edited, *(first.nodes if shared else ())})
-    scope = MergeScope(
-        approval=first.seq,
-        deploy=first_deploy_of_approval(cache, first.at),
-        services=services,
-        nodes=nodes,
-        paused=next(_newly_paused(cache, change, edited), ""),
+
+def _own_effect(
+    edits: ChangeEdits, approval: PastApproval, history: ServiceHistory, old: _Revisions, new: _Revisions
+) -> _Effect:
+    """Tell the change from the others in `approval`, which has turned the revisions `old` into `new`."""
+    change, previous = edits.change, history.commit_before(approval)
+    if not previous or (previous, approval.commit) == (change.base, change.commit):
+        return _effect_between(old, new, approval.paths)
+
+    edited = changed_files(edits.cache, change.base, change.commit)
+    if sides := _isolate_change(edits, previous, approval.commit):
+        paths = [path for path in approval.paths if sides[0].get(path) != sides[1].get(path)]
+        own = _effect_between(read_revisions(sides[0]), read_revisions(sides[1]), paths)
+        # The main before a repair has no revisions, which leaves only the edited files as evidence.
+        is_repair = edits.before.resolve()[1] and not edits.after.resolve()[1]
+        by_files = dict(_with_edited_files(old, new, history, edited)) if is_repair else {}
+        return replace(own, altered={**by_files, **own.altered})
+    whole = replace(_effect_between(old, new, approval.paths), with_secrets=())
+    if not _belong_to_services(edited, edits, history):
+        return whole
+    return replace(whole, altered=dict(_with_edited_files(old, new, history, edited)), paths=())
+
+
+def _effect_between(old: _Revisions, new: _Revisions, paths: Collection[str]) -> _Effect:
+    altered = altered_revisions(old, new)
+    with_secrets = {module_of(id_) for id_, parts in altered.items() if RevisionPart.SECRETS in parts}
+    with_same_hosts = {name for name in map(module_of, altered) if _hosts(old, name) == _hosts(new, name)}
+    return _Effect(altered, paths, with_secrets, with_same_hosts)
+
+
+def _isolate_change(edits: ChangeEdits, previous: str, deployed: str) -> tuple[_Files, _Files] | None:
+    """Return two deployments that differ only in the change.
+
+    Return None if refusals and conflicts keep it from being told from the others.
+    """
+    last, first = edits.open(deployed), edits.open(previous)
+    pairs = (
+        edits.accepted_sides(deployed),
+        (edits.reverted_in(last), last),
+        (first, edits.applied_to(first)),
     )
-    return _with_service_details(scope, change, published) if services else scope
+    for without, with_change in pairs:
+        if (old := deploy_files(without)) and (new := deploy_files(with_change)):
+            return old, new
+    return None
 
 
-def _with_service_details(scope: MergeScope, change: MergedChange, published: PublishedMesh) -> MergeScope:
-    names = list(scope.services)
-    merged = open_mesh(published.checkout.folder, change.commit)
-    assignments = merged.mesh.assignments
-    return replace(
-        scope,
-        commit=change.commit,
-        images=with_commit(Expectation(names=names), merged, change.commit, base=change.base).images,
-        running=[id_ for id_ in names if id_ in assignments and not assignments[id_].stopped],
-        sites=expect_sites(sites_of(published.checkout, names)),
-        migrating=[id_ for id_ in names if _has_release_job(merged.mesh, id_)],
-        checked=list(_with_site_check(published, names)),
-    )
+def _with_edited_files(
+    old: _Revisions, new: _Revisions, history: ServiceHistory, paths: Sequence[str]
+) -> Iterator[tuple[str, frozenset[RevisionPart]]]:
+    """Yield the altered services that own one of `paths`, or get new values from a provider that does."""
+    for id_, parts in altered_revisions(old, new).items():
+        was, now = ({*each.get(id_, Revision()).providers.values()} for each in (old, new))
+        providers = {module_of(by) for by, _ in now - was} & {module_of(by) for by, _ in was}
+        if any(history.own_files(each, paths) for each in (id_, *providers)):
+            yield id_, parts
+
+
+def _belong_to_services(paths: Sequence[str], edits: ChangeEdits, history: ServiceHistory) -> bool:
+    """Return whether none of `paths` is a shared file, whose edit may have altered any service."""
+    services = set(map(module_of, (*edits.before.mesh.assignments, *edits.after.mesh.assignments)))
+    return {path for each in services for path in history.own_files(each, paths)}.issuperset(paths)
+
+
+def _under_deployed_leads(
+    altered: _Altered, deployed: _Altered, events: Mapping[str, HistoryEvent]
+) -> dict[str, frozenset[RevisionPart]]:
+    """Name moved services by their new leads, and drop those that another change has restored meanwhile."""
+    moved = {module_of(id_): id_ for id_, event in events.items() if event is HistoryEvent.MOVED}
+    found: dict[str, frozenset[RevisionPart]] = {}
+    for id_, parts in altered.items():
+        lead = id_ if id_ in events or RevisionPart.COPIES not in deployed.get(id_, ()) else None
+        if (lead := lead or moved.get(module_of(id_))) and lead in deployed:
+            found[lead] = found.get(lead, frozenset()) | parts
+    return found
+
+
+def _hosts(revisions: Mapping[str, Revision], name: str) -> set[str]:
+    return {
+        str(one) for id_, each in revisions.items() if module_of(id_) == name for one in each.hosts.values()
+    }
+
+
+def _copies(lead: str, old: Mapping[str, Revision], after: Mesh) -> Iterator[str]:
+    yield from old[lead].copies if lead in old else ()
+    yield from copy_ids(after.assignments[lead]) if lead in after.assignments else ()
+
+
+def _is_edited(edits: ChangeEdits, path: str) -> bool:
+    return edits.before.files.get(path) != edits.after.files.get(path)
 
 
 def _has_release_job(mesh: Mesh, id_: str) -> bool:
-    module = mesh.modules.get(mesh.assignments[id_].module) if id_ in mesh.assignments else None
+    module = mesh.modules.get(mesh.assignments[id_].module)
     return module is not None and any(each.schedule == RELEASE for each in module.jobs.values())
 
 
-def _with_site_check(published: PublishedMesh, services: Collection[str]) -> Iterator[str]:
-    for slice_ in filter(None, map(published.slice, sorted(set(map(node_of, services))))):
-        specs = published.declaration(slice_).assignments
-        yield from (id_ for id_, spec in specs.items() if id_ in services and spec.site is not None)
-
-
-def _newly_paused(cache: Path, change: MergedChange, nodes: Iterable[str]) -> Iterator[str]:
-    def is_paused(commit: str, path: str) -> bool:
-        settings, _ = read(path, committed_bytes(cache, commit, path) or b"")
-        state = settings.get("state") if isinstance(settings, dict) else None
-        return state == NodeState.PAUSED or (isinstance(state, dict) and NodeState.PAUSED in state)
-
-    for node in nodes:
-        path = f"nodes/{node}.yaml"
-        if is_paused(change.commit, path) and not is_paused(change.base, path):
-            yield node
+def _newly_paused(before: Mesh, after: Mesh) -> Iterator[str]:
+    paused = {name for name, node in before.nodes.items() if node.pause}
+    return (name for name, node in sorted(after.nodes.items()) if node.pause and name not in paused)

@@ -124,7 +124,9 @@ class Poster:
     ) -> None:
         """Write the comment, or only its verdict if the forge rejects the text."""
         forge = self._forge
-        is_final = change.comment_id is None and self._adopt_comment(change, request)
+        is_final = change.has_final_comment or (
+            change.comment_id is None and self._adopt_comment(change, request)
+        )
         if merge_comment.may_quote_output(change.failure_account) and not self._is_private:
             change.failure_account = merge_comment.brief_failure_account(change.failure_line)
         facts = CommentFacts(
@@ -132,6 +134,8 @@ class Poster:
             revert_steps=forge.revert_steps.format(commits=self._link_commits(change)),
             revert_command=change.revert_command,
             replacement=self._link_change(result.replaced_by) if result.replaced_by else "",
+            blocker=self._link_change(result.blocked_by) if result.blocked_by else "",
+            overlaps=[self._link_change(each) for each in result.overlaps if each != result.replaced_by],
             earlier_failure=change.failure_account,
             shows_output=shows_output,
         )
@@ -143,6 +147,7 @@ class Poster:
                 if not error.is_rejection:
                     raise
                 self._write_comment(change, request, merge_comment.render_bare_comment(result, facts))
+        change.has_final_comment |= result.is_final  # it stays, even if the status needs another run
         change.failure_account = merge_comment.failure_account(text) or change.failure_account
 
     def _write_comment(self, change: MergedChange, request: MergedRequest, text: str) -> None:
@@ -218,5 +223,5 @@ def _digest(result: MergeResult) -> str:
     """Identify a result without its messages, whose times and counts would cause a post in every run."""
     causes = result.verdict.selection.causes if result.verdict else ()
     outputs = [(bool(each.condition.lines), bool(each.condition.excerpt)) for each in causes]
-    text = render_comment(result, CommentFacts()) + repr(outputs)
+    text = render_comment(result, CommentFacts()) + repr((outputs, result.blocked_by, result.overlaps))
     return hashlib.sha256(text.encode()).hexdigest()

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
+
+from msgspec import Struct
 
 from gitmesh.app.checks.git_hints import mesh_files_among
 from gitmesh.app.edits.allowances import clear_spent_allowances
@@ -35,6 +37,14 @@ _SERVICE_FOLDERS = (
     f"purges.d/{PREVIEW_PURGE_PREFIX}",
 )
 _ROTATION_FILES = ("rotations.yaml", "rotations.d/")
+
+
+class EditScope(Struct, frozen=True):
+    """The `names` to wait for. No names mean the whole mesh, and None means that no node changes."""
+
+    names: Sequence[str] | None = ()
+    only_serving: Collection[str] = ()
+    """The providers among them that keep their containers, and only gain, lose or change consumers."""
 
 
 def check_separable(clone: OperatorClone, log: WriteLog, other_work: set[str]) -> None:
@@ -104,24 +114,27 @@ def _describe_edits(clone: OperatorClone, paths: Collection[str]) -> str:
     return describe_edits(clone.folder, paths) + (f" ({images})" if images else "")
 
 
-def affected_services(clone: OperatorClone, paths: Collection[str], base: str = "HEAD^") -> list[str]:
-    """Return the services that the edits of `paths` since `base` change, or [] for the whole mesh."""
+def affected_services(clone: OperatorClone, paths: Collection[str], base: str = "HEAD^") -> EditScope:
+    """Return the services that the edits of `paths` since `base` change."""
     rotates = any(path.startswith(_ROTATION_FILES) for path in paths)
     others = {path for path in paths if not path.startswith((*_SERVICE_FOLDERS, *_ROTATION_FILES))}
     if others == {"mesh.yaml"} and _settings_at(clone, base) == _settings_at(clone, "HEAD"):
         others = set()
     if not paths or others:
-        return []
+        return EditScope()
     # Imported late, so that it loads while the git host deploys.
     from gitmesh.app.checks.plan import UnresolvedCommitError, plan_checkout
+    from gitmesh.app.workspace.deploy_files import deploy_files
 
     try:
         change = plan_checkout(open_mesh(clone.folder, "HEAD"), base)
     except UnresolvedCommitError:  # the commit fixes a refused main, so it releases earlier changes too
-        return []
+        return EditScope()
     if rotates and not change.plan.secrets:  # an abandoned rotation has no plan
-        return []
+        return EditScope()
     concerned = set(change.plan.affected)
+    if not concerned and (published := deploy_files(change.head)) and published == deploy_files(change.base):
+        return EditScope(None)
     for secret in change.plan.secrets if rotates else ():
         concerned.update(filter(None, (assignment_of(secret.step.subject), secret.applier, *secret.readers)))
     assignments = {**change.base.mesh.assignments, **change.head.mesh.assignments}
@@ -131,15 +144,17 @@ def affected_services(clone: OperatorClone, paths: Collection[str], base: str = 
     sides = (*change.base.mesh.assignments.values(), *change.head.mesh.assignments.values())
     replicated = {each.module for each in sides if each.replicas}
     affected = (id_ for id_ in concerned if id_ in awaited or module_of(id_) in replicated)
-    return sorted({module_of(id_) if module_of(id_) in replicated else id_ for id_ in affected})
+    names = sorted({module_of(id_) if module_of(id_) in replicated else id_ for id_ in affected})
+    return EditScope(names, change.plan.only_serving)
 
 
 def _settings_at(clone: OperatorClone, commit: str) -> Json:
-    """Return mesh.yaml without `allow.drop`, which only confirms the removals of its own commit."""
+    """Return mesh.yaml without `choose` and `allow.drop`, whose only effects are on the plan's services."""
     settings, _ = read("mesh.yaml", committed_bytes(clone.folder, commit, "mesh.yaml") or b"")
     if not isinstance(settings, dict) or not isinstance(allowed := settings.get("allow") or {}, dict):
         return settings
-    return {**settings, "allow": {key: value for key, value in allowed.items() if key != "drop"}}
+    allowed = {key: value for key, value in allowed.items() if key != "drop"}
+    return {**settings, "choose": None, "allow": allowed}
 
 
 def uncommitted_mesh_files(clone: OperatorClone) -> set[str]:

@@ -9,7 +9,7 @@ import getpass
 import os
 import shlex
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -83,6 +83,7 @@ class Scratch(Struct):
             self.worktree.git(*_WITHOUT_HOOKS, "checkout", "--quiet", "--detach", upstream)
         elif clone.is_ancestor(self.start, upstream):
             self._rebase(upstream)
+            self._require_effect(head, upstream)
         else:
             branch = clone.branch()
             may_force = branch != "main" or not reviewed_forge(clone.folder)
@@ -110,6 +111,17 @@ class Scratch(Struct):
         if rebased.returncode:
             raise CommandError(f"`git rebase` failed:\n{format_git_output(rebased)}")
 
+    def _require_effect(self, drafted: str, upstream: str) -> None:
+        """Raise `CompetingEditError` if `upstream` has removed or overridden all that `drafted` was for."""
+        from gitmesh.app.workspace.deploy_files import deploys_alike  # lazy: only after a race
+
+        folder, head = self.clone.folder, self.head
+        is_void = head != upstream and deploys_alike(folder, upstream, head)
+        if is_void and deploys_alike(folder, self.start, drafted) is False:
+            commits = self._describe_commits(upstream, ())
+            message = f"nothing was pushed, because the edit has no effect after these commits:\n{commits}"
+            raise CompetingEditError(message, REBASE)
+
     def _merge_conflicts_by_key(self) -> bool:
         """Rewrite the conflicting files if no key was edited on both sides, and return whether it did."""
         folder, merged = self.worktree.folder, {}
@@ -127,10 +139,13 @@ class Scratch(Struct):
         return bool(merged)
 
     def _competing_edit_error(self, upstream: str, paths: list[str]) -> CompetingEditError:
-        listing = ("log", "--no-show-signature", "--format=  %h %s (%an)", f"{self.start}..{upstream}")
-        commits = self.clone.run_git(*listing, "--", *paths).stdout.rstrip()
+        commits = self._describe_commits(upstream, paths)
         message = f"nothing was pushed, because another commit changed {', '.join(paths)} first:\n{commits}"
         return CompetingEditError(message, REBASE)
+
+    def _describe_commits(self, upstream: str, paths: Sequence[str]) -> str:
+        listing = ("log", "--no-show-signature", "--format=  %h %s (%an)", f"{self.start}..{upstream}")
+        return self.clone.run_git(*listing, "--", *paths).stdout.rstrip()
 
     def _fallback_identity(self) -> list[str]:
         """Return settings for a missing author. Git guesses one only if the host name has a domain."""

@@ -16,7 +16,7 @@ from gitmesh.app.remote.access import HERE, Target
 from gitmesh.app.remote.ssh import gitmesh_words, run_showing_errors
 from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.core.model.replicas import lead_of, replica_ids
@@ -73,7 +73,7 @@ def plan_resume(checkout: Checkout, names: Sequence[str], *, one_node: bool = Fa
     """
     changes: dict[str, bytes | None] = {}
     mesh, assignments, notes, on_nodes = checkout.mesh, [], [], []
-    for name in names:
+    for name in (_after_undeployed_move(checkout, each) for each in names):
         if name in checkout.mesh.nodes and not checkout.assignments_of(name):
             changes |= resume_node(checkout, name).changes
             if checkout.mesh.nodes[name].state != "paused":
@@ -98,6 +98,16 @@ def plan_resume(checkout: Checkout, names: Sequence[str], *, one_node: bool = Fa
         )
     notes += [note for each in assignments for note in _paused_node_notes(after, each)]
     return ResumePlan(MeshEdit(checkout, changes, ids, notes), on_nodes)
+
+
+def _after_undeployed_move(checkout: Checkout, name: str) -> str:
+    """Return the ID in the files. Nodes and `status` advise the deployed one until a move deploys."""
+    if name not in checkout.record.assignments or name in checkout.mesh.assignments:
+        return name
+    added = [
+        e.id for e in checkout.assignments_of(module_of(name)) if e.id not in checkout.record.assignments
+    ]
+    return added[0] if len(added) == 1 else name
 
 
 def _without_stop(checkout: Checkout, assignment: Assignment) -> Changes:

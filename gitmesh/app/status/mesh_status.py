@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import cache, cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -28,6 +28,7 @@ from gitmesh.app.workspace.local_git import (
 )
 from gitmesh.app.workspace.origin import moved_origin_error, open_origin, operator_access
 from gitmesh.assess.backups import with_declared_backups
+from gitmesh.assess.confirmations import only_declared_revisions, with_secret_conditions
 from gitmesh.assess.expiry import Expiry, first_expired, stages_within
 from gitmesh.assess.from_format1 import describe_wait
 from gitmesh.assess.hint import drop_replica_command, lost_node_command
@@ -48,11 +49,12 @@ from gitmesh.assess.uses import replicated_copies, uses_of
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.alerts import choose_watcher
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
+from gitmesh.core.model.confirmation import Confirmations
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.declaration_outline import DeclarationOutline
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_6, can_read
 from gitmesh.core.model.frozen_text import NODE_LEFT, has_verification_code
-from gitmesh.core.model.heartbeat import is_staggered
+from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS, is_staggered
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Mesh, Node
 from gitmesh.core.model.record import EMPTY, Record
@@ -75,10 +77,15 @@ from gitmesh.trust.vault_index import VaultIndex
 from gitmesh.trust.verify import Head, open_declaration_among, open_slice_among, verify_report
 
 if TYPE_CHECKING:
+    from gitmesh.assess.uses import Use
+    from gitmesh.assess.what_if import Loss
+    from gitmesh.core.data.writers import ReportedTransfers
     from gitmesh.core.resolve.resolver import Resolution
 
 Files = Mapping[str, bytes]
 _MAIN = "refs/heads/main"
+_MAX_TRIED_LOSSES = 10
+"""Repairs of more nodes at once are not tried out, because each trial resolves the whole mesh."""
 _STATUS_MAIL = ("report", "sealed", "answers")
 """The kinds of mailbox refs that a status needs."""
 
@@ -137,6 +144,31 @@ class PublishedMesh(Struct, frozen=True, dict=True):
             NodeState.REVOKED,
             NodeState.PAUSED,
         )
+
+    def losses(
+        self, lost: Sequence[str], uses: Sequence[Use] = (), stopped: Collection[str] = ()
+    ) -> dict[str, Loss]:
+        """Return what `what-if`, status and alerts say about the loss of each of the `lost` nodes."""
+        from gitmesh.app.edits.takeover_trial import can_take_over  # lazy: rarely needed
+        from gitmesh.assess.what_if import losses_of
+
+        # A status reads the clone's services only now.
+        main = self.checkout if self.checkout.mesh.assignments else open_readable(self.checkout.folder)
+        checkout = replace(main, record=self.record)
+
+        @cache
+        def fits(old: str, new: str) -> bool:
+            if (report := self.last_report(new)) and self.now - report.issued > SILENT_AFTER_SECONDS:
+                return False
+            return len(lost) > _MAX_TRIED_LOSSES or can_take_over(checkout, old, new)
+
+        active = [name for name in self.nodes() if self.is_active(name)]
+        return losses_of(lost, active, self.record, uses, stopped, mesh=checkout.mesh, fits=fits)
+
+    def repairs(self, lost: Sequence[str]) -> dict[str, str]:
+        """Return the command that brings back the services of each of the `lost` nodes, if there is one."""
+        losses = self.losses(lost) if lost else {}
+        return {node: each.repair for node, each in losses.items() if each.repair}
 
     def declaration(self, slice_: Slice) -> Declaration:
         """Return the declaration that the slice approves. Raises `VerificationError`."""
@@ -265,7 +297,19 @@ def _fetch_verified(
         checkout.folder, lambda cache: _fetch_refs(cache, origin, mailbox, mesh.branch, access, mail=mail)
     )
     history = partial(fetch_missed, checkout.folder, origin, f"refs/heads/{mesh.branch}", access=access)
-    return replace(_verify_published(checkout, *fetched), history=history)
+    published = replace(_verify_published(checkout, *fetched), history=history)
+    if "report" in mail and published.record.transfers:
+        _save_receipts(published)
+    return published
+
+
+def _save_receipts(published: PublishedMesh) -> None:
+    from gitmesh.app.workspace.seen_receipts import save_receipts  # lazy: rarely needed
+    from gitmesh.deploy.confirmed_facts import new_receipts
+
+    record = published.record
+    reports = published.reports({node for each in record.transfers.values() for node in each.spec.nodes})
+    save_receipts(published.checkout.folder, record, new_receipts(record, reports, ()))
 
 
 def _verify_published(
@@ -339,6 +383,14 @@ def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshSt
     return status_reader(repo, credentials)()
 
 
+def collect_with_repairs(repo: Path | None, credentials: Path | None = None) -> MeshStatus:
+    """Like `collect_status`, with every node's repair. An alert finds a node dead before it is silent."""
+    published = fetch_with_reports(repo, credentials)
+    status = status_of(published, credentials)
+    others = [each.node for each in status.nodes if not each.silent]
+    return replace(status, repairs={**published.repairs(others), **status.repairs})
+
+
 def status_reader(
     repo: Path | None, credentials: Path | None = None, mailbox: str | None = None, *, inboxes: bool = False
 ) -> Callable[[], MeshStatus]:
@@ -374,6 +426,11 @@ def status_if_readable(checkout: Checkout) -> MeshStatus | None:
 def fetch_with_reports(repo: Path | None, credentials: Path | None) -> PublishedMesh:
     """Fetch and verify the current deployment and the mailbox. Raises like `collect_status`."""
     return _fetch_verified(open_readable(repo), credentials)
+
+
+def reported_transfers(published: PublishedMesh) -> ReportedTransfers:
+    reports = {node: published.last_report(node) for node in published.nodes()}
+    return {node: each.transfers or {} for node, each in reports.items() if each}
 
 
 def status_of(
@@ -451,6 +508,8 @@ def status_of(
         is_demo=demo_folder(published.checkout.folder) is not None,
         previews={id_ for id_, each in published.record.assignments.items() if each.disposable},
         copies=replicated_copies(published.record),
+        open_transfers=published.record.transfers.keys(),
+        repairs=published.repairs(_possibly_lost(nodes, published)),
     )
     status = with_declared_backups(status, declared.values())
     formats = head.deploy.formats or FIRST_RELEASE
@@ -460,6 +519,14 @@ def status_of(
 
         status = without_saved_orphans(status, mesh, published.record)
     return with_restore_advice(status, published.record)
+
+
+def _possibly_lost(nodes: Sequence[NodeStatus], published: PublishedMesh) -> list[str]:
+    """Nobody probes the destination of a move, so it would count as silent only an hour later."""
+    moving = {node for each in published.record.transfers.values() for node in each.spec.data_nodes}
+    since_deploy = published.now - published.head.approval.issued
+    quiet = {each.node for each in nodes if each.is_overdue and (each.age or 0) >= since_deploy} & moving
+    return [each.node for each in nodes if each.silent or each.node in quiet]
 
 
 def _watcher_commands(status: MeshStatus, mesh: Mesh, formats: str) -> list[str]:
@@ -539,6 +606,7 @@ def deployment_status(published: PublishedMesh) -> MeshStatus:
         services=service_facts(declared.values(), record),
         previews={id_ for id_, each in record.assignments.items() if each.disposable},
         copies=replicated_copies(record),
+        formats=head.deploy.formats or FIRST_RELEASE,
     )
 
 
@@ -637,7 +705,7 @@ def _node_status(
     if slice_.state is NodeState.REVOKED:
         if known is not None and known.retired and not assignments:
             return NodeStatus(name, note=RETIRED, notes=[RETIRED], approved=False)
-        return _revoked_status(name, assignments, known, published.record)
+        return _revoked_status(name, assignments, known, published)
     baseline = NodeStatus(name, assignments=dict.fromkeys(assignments, UNKNOWN))
     blob = published.mail.get(f"report/{name}", {}).get("report.json")
     silent, is_renamed = "has not reported yet", known is not None and known.was is not None
@@ -674,12 +742,15 @@ def _unreported_status(
     )
 
 
-def _revoked_status(name: str, assignments: Sequence[str], known: Node | None, record: Record) -> NodeStatus:
+def _revoked_status(
+    name: str, assignments: Sequence[str], known: Node | None, published: PublishedMesh
+) -> NodeStatus:
     """Return a revoked node's status, ignoring its reports."""
     from gitmesh.assess.what_if import is_restorable  # most meshes have no revoked node
 
-    successor = known.successor if known and not known.enrol and is_restorable(name, record) else None
-    removal = lost_node_command(name, successor) if successor else ""
+    record = published.record
+    repair = published.repairs([name] if assignments else []).get(name, lost_node_command(name))
+    removal = repair if known and known.successor and not known.enrol and is_restorable(name, record) else ""
 
     def describe_fix(id_: str) -> str:
         if known and known.enrol:
@@ -687,7 +758,7 @@ def _revoked_status(name: str, assignments: Sequence[str], known: Node | None, r
         if removal:
             return f"is down because the removal of {name} is not finished: {removal}"
         if is_restorable(name, record):
-            return f"has no node: {lost_node_command(name)}, or gitmesh node replace {name}"
+            return f"has no node: {repair}, or gitmesh node replace {name}"
         if (lead := all_copies(record).get(id_, id_)) != id_:
             drop = drop_replica_command(lead, record.of(lead).replicas, name)
             return f"has no node: {drop}, or gitmesh node replace {name}"
@@ -742,17 +813,29 @@ def _reported_status(
     same = report.applied is not None and is_applied(
         report.applied, slice_.declaration_sha256, published.branch
     )
+    runs_another = not same
     is_recent_enough = report.node in published.recent_enough
     if is_recent_enough and report.applied:
         slice_, same = replace(slice_, declaration_sha256=report.applied.sha256), True
     alarm = _describe_deploy_conflict(report, head)
     node = replace(
         read_report(
-            report, slice_, baseline.assignments, record=published.record, now=now, notes=baseline.notes
+            report,
+            slice_,
+            baseline.assignments,
+            record=published.record,
+            now=now,
+            notes=baseline.notes,
+            is_excused=is_recent_enough and runs_another,
         ),
         alarm=alarm and f"the node {alarm}",
         unchanged=(staggered or is_recent_enough) and same and report.deploy_seq < head.deploy.seq,
     )
+    if runs_another and node.confirmed:
+        node = _with_current_revisions(node, published, may_count=is_recent_enough or bool(node.paused))
+    if not (node.paused or node.silent):
+        index = published.indexes.get(node.node)
+        node = with_secret_conditions(node, slice_, index, since=head.approval.issued, now=now)
     if node.alarm:
         behind = Condition(node.node, Reason.DEPLOY_REFUSED, alarm, Severity.FAILED)
     elif node.paused or node.silent or (same and node.has_accepted(head.deploy.seq)):
@@ -764,6 +847,14 @@ def _reported_status(
         since = unanswered_since(head.deploy, report, published.history, staggered=staggered)
         behind = escalate_overdue(Condition(node.node, Reason.AWAITS_PULL, message, since=since), now)
     return replace(node, conditions=[*node.conditions, behind])
+
+
+def _with_current_revisions(node: NodeStatus, published: PublishedMesh, *, may_count: bool) -> NodeStatus:
+    """Drop the confirmations of replaced revisions. Comparing them is slow, and a wait may follow anyway."""
+    if may_count and (approved := published.slice(node.node)):
+        with suppress(VerificationError):
+            return only_declared_revisions(node, published.declaration(approved))
+    return replace(node, confirmed=Confirmations(routes={}))
 
 
 def _describe_deploy_conflict(report: Report, head: Head) -> str:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.names import select_ids
-from gitmesh.app.status.mesh_status import MailboxError, collect_status, open_readable
+from gitmesh.app.status.mesh_status import MailboxError, collect_status, collect_with_repairs, open_readable
 from gitmesh.app.workspace.checkout import Checkout, find_mesh_folder, open_mesh, open_settings
 from gitmesh.assess.expiry import first_expired
 from gitmesh.assess.hint import git_node, outage_hints, recover_commands
@@ -38,12 +38,12 @@ class StaleError(CommandError):
     exit_code = 75
 
 
-def read_status(repo: Path | None, credentials: Path | None = None) -> Overview:
+def read_status(repo: Path | None, credentials: Path | None = None, *, all_repairs: bool = False) -> Overview:
     """Fetch the nodes' reports and return the mesh's status with its causes. Raises `CommandError`."""
     from gitmesh.app.status.superseded_images import with_superseded_images  # late, to keep `list` fast
 
     with status_errors(repo):
-        status = collect_status(repo, credentials)
+        status = (collect_with_repairs if all_repairs else collect_status)(repo, credentials)
         return Overview.of(with_superseded_images(status, find_mesh_folder(repo, None)))
 
 

@@ -12,7 +12,7 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import ever_removed, has_uncommitted
 from gitmesh.app.workspace.origin import open_origin
-from gitmesh.core.model.condition import Condition
+from gitmesh.core.model.condition import MAIN, Condition, Reason
 from gitmesh.deploy.remote_state import describe_pending_root, newest_root
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.trust.anchor import root_chain
@@ -31,8 +31,7 @@ def check_unpublished(
     """Return warnings, the conditions of main, and the warnings that those conditions make redundant.
 
     `tip` is main's commit; the clone may be behind or ahead of it. Main is inspected only if it may have a
-    problem. Errors, such as a read-only clone, are ignored so that the nodes' reports are still shown;
-    `gitmesh approve` reports them.
+    problem. If that fails, as in a read-only clone, a main that differs counts as not deployed.
     """
     local, published = newest_root(checkout.files).root.version, head.trusted.root.version
     root = [f"trust root {local} is on main but is not deployed yet"] if local > published else []
@@ -47,12 +46,16 @@ def check_unpublished(
         # Imported late because these need the resolver and most of the controller.
         from gitmesh.app.keys.exposure_warnings import status_exposure_warnings
         from gitmesh.app.status import main_inspection
+        from gitmesh.app.workspace.seen_receipts import with_seen_receipts
 
-        with suppress(*_INSPECTION_ERRORS):
+        is_inspected = tip == head.approval.source.commit
+        try:
             origin = open_origin(checkout.folder, None, credentials, now, restored=False)
             with origin.lock():
                 main = origin.fetch_state(readers=False)
             is_deployed = main.commit == head.approval.source.commit
+            if main.record.transfers:  # the controller applies their receipts before it resolves main
+                main = replace(main, upon=with_seen_receipts(checkout.folder, main.record))
             agenda = None if is_deployed else main_inspection.load_agenda(origin, main)
             # A trust root that was only renewed needs a deployment but no approval.
             if agenda is not None and (agenda.all or agenda.refused):
@@ -69,12 +72,17 @@ def check_unpublished(
                 warnings += main_inspection.incomplete_revocations(checkout, main, revoked)
             warnings += main_inspection.undeployed_revocations(main, revoked)
             conditions = main_inspection.main_conditions(checkout.folder, origin, main, head, agenda)
+            is_inspected = True
             redundant = [
                 warning
                 for warning, problem in main_inspection.signature_warnings(agenda).items()
                 if any(problem in each.message for each in conditions)
             ]
             warnings += status_exposure_warnings(main)
+        except _INSPECTION_ERRORS as error:
+            cause = str(error).partition("\n")[0]
+            message = f"differs from the deployed commit, and cannot be inspected: {cause}"
+            conditions = conditions if is_inspected else [Condition(MAIN, Reason.AWAITS_DEPLOY, message)]
     return list(filter(None, [*warnings, *_uncommitted_warnings(checkout)])), conditions, redundant
 
 

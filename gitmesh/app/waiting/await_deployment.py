@@ -16,6 +16,7 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.assess.causes import Cause
 from gitmesh.assess.expectation import Expectation
 from gitmesh.assess.gaps import GapKind
+from gitmesh.assess.overview import Overview
 from gitmesh.assess.verdict import FINAL_GAPS, ChangeState, ChangeVerdict, Outcome
 from gitmesh.core.model.condition import Severity
 from gitmesh.report.screen import PIPE, Screen
@@ -67,12 +68,25 @@ def await_deployment(
     return replace(verdict, state=ChangeState.WAITING, is_blocked=False)
 
 
-def describe_wait(verdict: ChangeVerdict, repo: Path | None, screen: Screen = PIPE) -> str:
+def final_overview(verdict: ChangeVerdict, repo: Path | None) -> Overview:
+    """Return the verdict's overview, which suggests only the rollbacks that would work."""
+    overview = verdict.overview
+    if not overview.advised_rollbacks:
+        return overview
+    from gitmesh.app.status.rollback_advice import with_tried_rollbacks  # lazy: it plans
+
+    return with_tried_rollbacks(overview, verdict.status, repo)
+
+
+def describe_wait(
+    verdict: ChangeVerdict, repo: Path | None, screen: Screen = PIPE, overview: Overview | None = None
+) -> str:
     """Return the final status, what remains, and the caveats."""
     if verdict.gaps_of(GapKind.REPLACED):  # the status is that of another change
         return "\n".join(map(safe, gap_lines(verdict)))
     is_logged = bool(os.environ.get("CI"))  # a job's log may be public, and belong to another repository
-    status = render(verdict.overview, ssh_prefix_lookup(repo), excerpts=not is_logged, screen=screen)
+    overview = overview or final_overview(verdict, repo)
+    status = render(overview, ssh_prefix_lookup(repo), excerpts=not is_logged, screen=screen)
     return "\n".join([status, *map(safe, closing_lines(verdict))])
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
 from msgspec import Struct, field
@@ -43,24 +43,34 @@ def _named_assignments(mesh: Mesh, names: Collection[str]) -> list[Assignment]:
     ]
 
 
-def with_commit(
-    expected: Expectation, pushed: Checkout, commit: str, image: str = "", *, base: str = ""
-) -> Expectation:
+def with_commit(expected: Expectation, pushed: Checkout, commit: str, image: str = "") -> Expectation:
     """Add the `commit` whose mesh is `pushed`, and its new images. `image` counts even if it is not new."""
-    before = open_mesh(pushed.folder, base or main_before(pushed.folder, commit), like=pushed).mesh
+    before, after = (
+        open_mesh(pushed.folder, main_before(pushed.folder, commit), like=pushed).mesh,
+        pushed.mesh,
+    )
+    ids = [each.id for each in _named_assignments(after, expected.services or expected.names)]
+    return replace(
+        expected,
+        commit=commit,
+        images=new_images(before, after, ids, image),
+        running=[id_ for id_ in ids if not after.assignments[id_].stopped] if expected.names else (),
+        # A command that judges the whole mesh, instead of its own change, counts every revoked node.
+        revoked=_revoked_nodes(after) - _revoked_nodes(before) if expected.tolerates_earlier else set(),
+        replaces_secret=any(before.handed.get(name, file) != file for name, file in after.handed.items()),
+    )
+
+
+def new_images(before: Mesh, after: Mesh, ids: Iterable[str], image: str = "") -> dict[str, dict[str, str]]:
+    """Return the images that differ, and `image`, by assignment and container."""
     images = {}
-    for each in _named_assignments(pushed.mesh, expected.services or expected.names):
-        old = _images(before, each.id)
-        pinned = {
-            name: new
-            for name, new in _images(pushed.mesh, each.id).items()
-            if new != old.get(name) or new == image
-        }
-        if pinned:
-            images[each.id] = pinned
-    # A command that judges the whole mesh, instead of its own change, counts every revoked node.
-    revoked = _revoked_nodes(pushed.mesh) - _revoked_nodes(before) if expected.tolerates_earlier else set()
-    return replace(expected, commit=commit, images=images, revoked=revoked)
+    for id_ in ids:
+        old = _images(before, id_)
+        if pinned := {
+            name: new for name, new in _images(after, id_).items() if new != old.get(name) or new == image
+        }:
+            images[id_] = pinned
+    return images
 
 
 def _revoked_nodes(mesh: Mesh) -> set[str]:
@@ -108,11 +118,15 @@ class LaterCommits(Struct):
 
     clone: OperatorClone
     commit: str
+    _began: int = 0
     _known: dict[tuple[str, bool], tuple[bool, list[str]]] = field(default_factory=dict)
 
     def add_to(self, evidence: Evidence) -> Evidence:
-        """Return the evidence with `is_descendant` and `replaced`."""
+        """Return the evidence with `began`, `is_descendant` and `replaced`."""
         deployed = evidence.status.commit
+        if deployed == self.commit:
+            self._began = self._began or evidence.status.approved
+        evidence = replace(evidence, began=self._began)
         if self.commit in ("", deployed):
             return evidence
         is_pending = any(each.subject == MAIN for each in evidence.status.conditions)

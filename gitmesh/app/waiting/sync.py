@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
 from msgspec import Struct
@@ -25,7 +25,6 @@ from gitmesh.app.workspace.git_advice import PULL, local_rewrite_error, require_
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted, last_seen_commit
 from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.app.workspace.origin import fetch_origin_state
 from gitmesh.assess.expectation import Expectation
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.status import MeshStatus
@@ -36,9 +35,9 @@ from gitmesh.text.safe import safe
 
 
 class SyncRequest(Struct, frozen=True, kw_only=True):
-    """A sync of `names`, or of the whole mesh."""
+    """A sync of `names`, or of the whole mesh. With None, it only waits until main is deployed."""
 
-    names: Sequence[str] = ()
+    names: Sequence[str] | None = ()
     is_pushed: bool = False
     """Whether the command has published the clone's commit, which is then expected."""
     image: str = ""
@@ -46,6 +45,7 @@ class SyncRequest(Struct, frozen=True, kw_only=True):
     paused: str = ""
     """A node that main is meant to pause."""
     tolerates_earlier: bool = False
+    only_serving: Collection[str] = ()
     awaits_reporting_nodes: bool = False
 
 
@@ -61,13 +61,9 @@ def sync_mesh(
         status = verdict.status
         checkout.fetched()  # later edits are checked against the record in the clone
         if verdict.is_deployed and verdict.state is not ChangeState.SUPERSEDED:
-            _check_names(checkout.folder, status, request.names)  # a new service is unknown until then
+            _check_names(checkout.folder, status, request.names or ())  # a new service is unknown until then
             if status.stale:
                 raise expiry_error(status)
-            if status.commit != last_seen_commit(checkout.folder, MAIN):
-                # Status assumes that main is deployed if it cannot inspect it. Raise that error instead.
-                with fetch_origin_state(checkout.folder):
-                    pass
         _warn_about_edited_tags(status, checkout)
     if requests := unmerged_requests(checkout.folder):
         warn(safe(f"note: open pull requests are not deployed until they are merged: {' '.join(requests)}"))
@@ -83,12 +79,15 @@ def _expect(checkout: Checkout, request: SyncRequest) -> tuple[Expectation, dict
         checkout.fetched()  # the clone may lack a merged pull request
     revision = commit or last_seen_commit(checkout.folder, MAIN)
     main = open_mesh(checkout.folder, revision, like=checkout) if revision else checkout
+    if request.names is None:
+        return Expectation(commit=commit, concerning=(), awaits_timers=False), {}
     sites = sites_of(main, request.names)
     expected = Expectation(
         names=request.names,
         healthy=True,
         sites=expect_sites(sites),
         paused=request.paused,
+        only_serving=request.only_serving,
         awaits_timers=False,
         awaits_reporting_nodes=request.awaits_reporting_nodes,
     )

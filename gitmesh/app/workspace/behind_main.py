@@ -81,7 +81,7 @@ def merge_with(checkout: Checkout, commit: str) -> Checkout:
     own = {path: checkout.files.get(path) for path in {*base, *theirs} if base.get(path) != theirs.get(path)}
     if not own:
         return checkout
-    files, conflicts = _merge_files(base, own, theirs, own)
+    files, conflicts = merge_paths(base, own, theirs, own)
     command = rebase_command(checkout.folder, own)
     if conflicts and checkout.refused:
         return checkout  # the branch's own files are invalid, whatever was deployed
@@ -101,9 +101,9 @@ def changes_on_branch(checkout: Checkout, changes: Mapping[str, bytes | None]) -
     Raises CommandError if they touch lines that only main has.
     """
     shared = changes.keys() & checkout.on_branch.keys()
-    files, _ = _merge_files(checkout.files, checkout.on_branch, changes, shared)
+    files, _ = merge_paths(checkout.files, checkout.on_branch, changes, shared)
     # Undoing a change from main merges cleanly as an empty edit, after which main's version would win.
-    again, _ = _merge_files(checkout.on_branch, files, checkout.files, files)
+    again, _ = merge_paths(checkout.on_branch, files, checkout.files, files)
     if conflicts := sorted(path for path in shared if path not in again or again[path] != changes[path]):
         message = f"this branch is behind main, which has changed {', '.join(conflicts)}; nothing was written"
         raise CommandError(message, rebase_command(checkout.folder, checkout.on_branch))
@@ -117,7 +117,7 @@ def rebase_command(folder: Path, on_branch: Mapping[str, bytes | None]) -> str:
     return f"git add {shlex.join(new)} && {rebase}" if new else rebase
 
 
-def _merge_files(
+def merge_paths(
     base: Mapping[str, bytes | None],
     ours: Mapping[str, bytes | None],
     theirs: Mapping[str, bytes | None],

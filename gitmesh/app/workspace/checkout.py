@@ -99,8 +99,13 @@ class Checkout(Struct, frozen=True, dict=True):
             known = self._with_newest_known() if failure_note else self
             where, lacks_main = known.where + failure_note, outcome is FetchOutcome.NO_MAIN
             return replace(known, where=where, fetch_failed=True, origin_lacks_main=lacks_main)
-        record, where = last_record(folder, mesh.branch, mesh.id)
+        record, where = _known_record(folder, mesh)
         return replace(self, record=record, where=where, may_lack_record=False, deployed_in=None)
+
+    def as_published(self) -> Checkout:
+        """Return a copy without the clone's own receipts. The orphans that they add may get other IDs."""
+        record, _ = last_record(self.deployed_in or self.folder, self.mesh.branch, self.mesh.id)
+        return replace(self, record=record)
 
     def _with_newest_known(self) -> Checkout:
         """Return a copy with the newest downloaded deployment whose commit is in the clone."""
@@ -175,7 +180,7 @@ def open_mesh(
     cache = like.cache if like else Cache.of(folder)
     mesh, refused = load_or_refuse(tree.files, cache, tree.refusals)
     cache.keep()
-    record, where = last_record(folder, mesh.branch, mesh.id)
+    record, where = _known_record(folder, mesh)
     missing_note = _missing_record_note(folder, mesh, tree.files) if record is EMPTY else ""
     if revision is None and not staged:
         unmarked = tree.files.keys() - {each.at.file for each in refused if each.code is Code.FILE_CONFLICT}
@@ -241,6 +246,15 @@ def _missing_record_note(folder: Path, mesh: Mesh, files: Mapping[str, bytes]) -
         "; if the mesh is already deployed, moves, renames and upgrades are not checked until you run "
         f"`{fetch}`"
     )
+
+
+def _known_record(folder: Path, mesh: Mesh) -> tuple[Record, str]:
+    record, where = last_record(folder, mesh.branch, mesh.id)
+    if record.transfers:
+        from gitmesh.app.workspace.seen_receipts import with_seen_receipts  # lazy: rarely needed
+
+        record = with_seen_receipts(folder, record)
+    return record, where
 
 
 def _has_origin(folder: Path) -> bool:

@@ -94,7 +94,8 @@ def status(
             _notify(repo, error, memory)
             _fail(error, form)
         _notify(repo, overview, memory)
-        stale = expiry_error(overview.status) if overview.status.stale else None
+        whole = overview.status
+        stale = expiry_error(whole) if whole.stale else None
         try:
             if names:
                 overview = filter_status(overview, expand_environments(overview.status, names))
@@ -102,6 +103,10 @@ def status(
             _fail(error, form)
         news = render(overview.without_ages(), ssh, verbose=verbose) if watch else ""
         if not watch or news != shown:
+            if overview.advised_rollbacks:
+                from gitmesh.app.status.rollback_advice import with_tried_rollbacks  # lazy: it plans
+
+                overview = with_tried_rollbacks(overview, whole, repo)
             local = find_local_edits(repo, overview.status.commit)
             if form == "json":
                 document = as_json(overview) | ({"unpublished": to_builtins(local)} if local else {})

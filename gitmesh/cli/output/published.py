@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.publish.commit_check import CommitRefusedError
-from gitmesh.app.publish.edit_scope import affected_services, publish_all_changes
+from gitmesh.app.publish.edit_scope import EditScope, affected_services, publish_all_changes
 from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.waiting.pushed_change import main_before
 from gitmesh.app.workspace.checkout import open_settings
@@ -46,22 +46,36 @@ def publish_and_sync(repo: Path | None, form: str, names: Sequence[str], minutes
     if proposal:
         return awaiting_merge(clone, proposal)
     if names or not paths:
-        return sync.sync_with_progress(repo, names, minutes, pushed=True)
+        return sync.sync_with_progress(repo, names, minutes, pushed=bool(paths))
     if open_settings(repo).mesh.ask_to_deploy:
-        return sync.sync_with_progress(repo, _pushed_services(clone, paths), minutes, judges_change=True)
+        return _sync_own_change(repo, _pushed_scope(clone, paths), minutes)
 
     whole = sync.sync_with_progress(repo, (), minutes, pushed=True)
+    if whole.exit_code == 0 and whole.deployed_commit not in ("", clone.head()):
+        return _unless_replaced(whole, repo, _pushed_scope(clone, paths))
     is_superseded = whole.document.get("verdict") is ChangeState.SUPERSEDED
     is_unclear = whole.document.get("result") in _MAY_CONCERN_OTHERS and not is_superseded
-    if is_unclear and form == "text" and (services := _pushed_services(clone, paths)):
+    if is_unclear and form == "text" and (scope := _pushed_scope(clone, paths)).names:
         with suppress(CommandError):  # the result is known, and must not be lost for this remark
-            own = sync.sync_with_progress(repo, services, 0, judges_change=True)
-            return replace(whole, text=f"{whole.text}\n{safe(_describe_own_change(own, services))}")
+            own = _sync_own_change(repo, scope, 0)
+            return replace(whole, text=f"{whole.text}\n{safe(_describe_own_change(own, scope.names))}")
     return whole
 
 
-def _pushed_services(clone: OperatorClone, paths: Sequence[str]) -> list[str]:
+def _unless_replaced(whole: SyncOutput, repo: Path | None, scope: EditScope) -> SyncOutput:
+    """The mesh is also healthy if a later commit has stopped or removed the services of the change."""
+    own = _sync_own_change(repo, scope, 0) if scope.names else whole
+    return own if own.document["verdict"] is ChangeState.SUPERSEDED else whole
+
+
+def _pushed_scope(clone: OperatorClone, paths: Sequence[str]) -> EditScope:
     return affected_services(clone, paths, main_before(clone.folder, clone.head()))
+
+
+def _sync_own_change(repo: Path | None, scope: EditScope, minutes: int) -> SyncOutput:
+    return sync.sync_with_progress(
+        repo, scope.names or (), minutes, judges_change=True, only_serving=scope.only_serving
+    )
 
 
 def _describe_own_change(own: SyncOutput, services: Sequence[str]) -> str:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
 import click
 from msgspec import Struct, to_builtins
 
-from gitmesh.app.waiting.await_deployment import describe_wait
+from gitmesh.app.waiting.await_deployment import describe_wait, final_overview
 from gitmesh.app.waiting.pushed_change import REVIEW_LATER_COMMITS
 from gitmesh.app.waiting.sync import SyncRequest, sync_mesh
 from gitmesh.assess.causes import preview_of
@@ -22,6 +22,7 @@ from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.screen import stdout_screen
 from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.format_versions import V0_7, can_read
 from gitmesh.report.status.endings import edge_lines, revocation_lines
 from gitmesh.report.status.mesh import as_json
 from gitmesh.text.safe import safe
@@ -49,17 +50,19 @@ class SyncOutput(Struct, frozen=True):
     document: dict[str, object]
     exit_code: int
     gaps: Sequence[Gap] = ()
+    deployed_commit: str = ""
 
 
 def sync_with_progress(
     repo: Path | None,
-    names: Sequence[str],
+    names: Sequence[str] | None,
     minutes: int,
     paused: str = "",
     *,
     judges_change: bool = False,
     pushed: bool = False,
     image: str = "",
+    only_serving: Collection[str] = (),
 ) -> SyncOutput:
     """Deploy main and wait, printing progress to standard error. Raises `CommandError`.
 
@@ -72,15 +75,16 @@ def sync_with_progress(
         image=image,
         paused=paused,
         tolerates_earlier=judges_change,
+        only_serving=only_serving,
         awaits_reporting_nodes=change_options().reviews or change_options().is_patient,
     )
     try:
         verdict = sync_mesh(repo, request, minutes, command_progress().update)
     except KeyboardInterrupt:
-        again = safe(shlex.join(["gitmesh", "sync", *names]))
+        again = safe(shlex.join(["gitmesh", "sync", *(names or ())]))
         click.echo(f"\nthe deployment continues\nto resume waiting: {again}", err=True)
         raise
-    overview = verdict.overview
+    overview = final_overview(verdict, repo)
     document = {
         "v": 1,
         "result": verdict.outcome,
@@ -92,8 +96,10 @@ def sync_with_progress(
         "unreachable_sites": _unforwarded_sites(verdict),
         "unverified_sites": verdict.unverified,
     }
-    text = f"{describe_wait(verdict, repo, stdout_screen())}\n{_conclusion(verdict)}"
-    return SyncOutput(text, document, _EXIT_CODES.get(verdict.outcome, 1), verdict.gaps)
+    text = f"{describe_wait(verdict, repo, stdout_screen(), overview)}\n{_conclusion(verdict)}"
+    return SyncOutput(
+        text, document, _EXIT_CODES.get(verdict.outcome, 1), verdict.gaps, verdict.status.commit
+    )
 
 
 def _conclusion(verdict: ChangeVerdict) -> str:
@@ -105,6 +111,11 @@ def _conclusion(verdict: ChangeVerdict) -> str:
         return "\n".join(map(safe, [*headline, *remaining]))
     if remaining and _has_only_absences(verdict):
         return "\n".join(map(safe, [f"{_deployed(verdict)}, but not everything runs", *remaining]))
+    if verdict.outcome is Outcome.FAILED and verdict.evidence.is_descendant:
+        remaining += [
+            "later commits are deployed too, and may be the cause",
+            f"  try: {REVIEW_LATER_COMMITS}",
+        ]
     return "\n".join([_describe_failure(verdict), *map(safe, remaining)])
 
 
@@ -125,7 +136,8 @@ def _describe_failure(verdict: ChangeVerdict) -> str:
     if verdict.outcome is Outcome.FAILED and (broken := verdict.gaps_of(GapKind.SITE_ERROR)):
         id_ = safe(shlex.quote(broken[0].subject))
         return f"main is deployed, but the site of {id_} fails\n  try: gitmesh logs {id_}"
-    conditions, deployed_at = verdict.selection.conditions, verdict.status.approved
+    conditions = verdict.selection.conditions
+    deployed_at = verdict.evidence.began if verdict.expected.commit else verdict.status.approved
     text = describe_verdict(verdict.outcome, conditions, list(verdict.expected.names))
     is_older = all(0 < each.since < deployed_at and each.severity.needs_attention for each in conditions)
     if verdict.outcome is Outcome.FAILED and verdict.is_deployed and conditions and is_older:
@@ -136,6 +148,8 @@ def _describe_failure(verdict: ChangeVerdict) -> str:
 
 def _describe_success(verdict: ChangeVerdict) -> list[str]:
     deployed = _deployed(verdict)
+    if not verdict.expected.healthy:
+        return ["the change is on main, and alters no service"]
     if sites := _unforwarded_sites(verdict):
         module, _, node = min(sites).partition("@")
         return [
@@ -146,6 +160,8 @@ def _describe_success(verdict: ChangeVerdict) -> list[str]:
         return [f"{deployed}, but not every preview is healthy: {', '.join(sorted(previews))}"]
     if earlier := ", ".join(sorted({each.condition.subject for each in verdict.selection.earlier})):
         return [f"warning: the failure of {earlier} above predates this change", f"{deployed} and running"]
+    if verdict.expected.replaces_secret and not can_read(verdict.status.formats, V0_7):
+        return [f"{deployed}, but its secret is unverified: the vault confirms it only from format {V0_7}"]
     if verdict.unverified:
         return [f"{deployed}, and its nodes report it healthy, but not every site is verified"]
     states = {id_: state for node in verdict.selection.nodes for id_, state in node.assignments.items()}

@@ -132,6 +132,7 @@ def rename_in_record(
         secrets=rename_keys(entry.secrets),
         had=rename_keys(entry.had),
         came=rename_keys(entry.came),
+        replacing=rename_keys(entry.replacing),
         unconfirmed=rename_keys(entry.unconfirmed),
         returns=rename_keys(entry.returns),
         awaited=rename_keys(entry.awaited),

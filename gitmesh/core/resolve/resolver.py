@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.data.commit_events import RecordUpdate, with_stamps
 from gitmesh.core.data.former_copies import with_former_copies
+from gitmesh.core.data.old_copies import with_replacements
 from gitmesh.core.data.orphans import (
     ReclaimedOrphan,
     orphans_in_transit,
@@ -491,7 +492,7 @@ def _next_record(
         renamed=renamed_nodes(mesh) if update.tracks_data else {},
     )
     stored = apply_node_renames(mesh, recorded)
-    decided = decide_transfers(mesh, stored, before, current)
+    decided = decide_transfers(mesh, stored, before, with_replacements(mesh, before, current))
     record, reclaimed = update_orphans(mesh, before, decided.record, orphans_in_transit(stored, names))
     record = with_stamps(mesh, baseline, with_purged(mesh, before, record), reclaimed)
     record = replace(record, removed_backups=next_removed_backups(mesh, recorded, record))

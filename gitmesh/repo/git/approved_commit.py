@@ -18,7 +18,6 @@ from gitmesh.repo.git.ref_files import stored_commit
 from gitmesh.repo.git.run import environment, git_command_for, query_git, run_detached
 
 _COMMIT = re.compile("[0-9a-f]{40}|[0-9a-f]{64}")
-_NODE_FOLDER = re.compile(r"nodes/([a-z0-9-]+)/(?:declaration|slice)\.json")
 FETCH_SECONDS = 5.0
 """The interactive fetch timeout, after which `gitmesh plan` uses previously fetched refs."""
 
@@ -31,10 +30,8 @@ class PastApproval(Struct, frozen=True):
     issued: int
     at: str = ""
     """The deploy branch's commit that published it."""
-    nodes: Sequence[str] = ()
-    """The nodes whose declaration or slice it changed, apart from their consumers on other nodes."""
-    parts: Sequence[str] = ()
-    """The paths of the changed parts of declarations, which list a provider's consumers on other nodes."""
+    paths: Sequence[str] = ()
+    """The nodes' declarations and slices that it changed, and their changed parts."""
 
 
 class FetchOutcome(Enum):
@@ -105,9 +102,10 @@ def past_approvals(repo: Path, tip: str) -> list[PastApproval]:
     found = []
     for (at, paths), blob in zip(approved.items(), blobs, strict=True):
         if approval := _read_approval(blob or b""):
-            folders = filter(None, map(_NODE_FOLDER.match, paths))
-            parts = [each for each in paths if each.split("/")[2:-1] == ["declaration"]]
-            found.append(replace(approval, at=at, nodes=sorted({each[1] for each in folders}), parts=parts))
+            changed = {each for each in paths if each.startswith("nodes/")}
+            # Only a declaration tells which services read a changed secret.
+            changed |= {f"nodes/{each.split('/')[1]}/declaration.json" for each in changed}
+            found.append(replace(approval, at=at, paths=sorted(changed)))
     return found
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections.abc import Iterator
 from functools import lru_cache
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from gitmesh.repo.git.ref_files import stored_commit
 from gitmesh.repo.git.run import SHA256_UNSUPPORTED, RepoError, query_git, raise_if_dubious_ownership
 
 _BRANCH = re.compile(r"[A-Za-z0-9][A-Za-z0-9._/-]{0,99}")
+_DEPLOYS_PER_READ = 100
 
 
 def last_record(repo: Path, branch: str = "deploy", mesh: str | None = None) -> tuple[Record, str]:
@@ -65,6 +67,29 @@ def record_at(repo: Path, commit: str) -> Record:
     """Return the unverified record in an earlier commit of the deploy branch. Raises `RepoError`."""
     found = _find_record_blob(repo, commit)
     return _read_record(repo, commit[:12], found[1], None) if found else EMPTY
+
+
+def records_until(repo: Path, branch: str, second: int) -> Iterator[Record]:
+    """Yield the unverified record of each deploy up to the Unix time `second`, newest first.
+
+    Each has the confirmations of its deploy. Raises `RepoError`.
+    """
+    from gitmesh.trust.document_bytes import unverified_document
+    from gitmesh.trust.documents import Deploy
+    from gitmesh.trust.errors import VerificationError
+
+    commits = (_git(repo, "rev-list", "--first-parent", f"refs/remotes/origin/{branch}", "--") or b"").split()
+    for start in range(0, len(commits), _DEPLOYS_PER_READ):
+        batch = [each.decode() for each in commits[start : start + _DEPLOYS_PER_READ]]
+        for commit, blob in zip(
+            batch, files_at(repo, [f"{each}:deploy.json" for each in batch]), strict=True
+        ):
+            try:
+                deploy = unverified_document(Deploy, blob or b"")
+            except VerificationError:
+                return
+            if deploy.issued <= second:
+                yield apply_confirmations(record_at(repo, commit), deploy.confirmed or ())
 
 
 def _find_record_blob(repo: Path, ref: str) -> tuple[str, str] | None:

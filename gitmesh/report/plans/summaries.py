@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.hosted import NOT_BACKED_UP
 from gitmesh.core.model.ids import module_of, node_of
-from gitmesh.core.model.service_outcomes import IMAGE_LISTS
+from gitmesh.core.model.revision import IMAGE_LISTS
 from gitmesh.core.plan.availability import Availability, Forecast
 from gitmesh.core.plan.differences import Difference, Scope
 from gitmesh.core.plan.mesh_plan import MeshPlan

@@ -9,20 +9,29 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.assess.causes import Cause, fold_causes
-from gitmesh.assess.history import HistoryEvent
-from gitmesh.assess.merge_result import MergeResult
+from gitmesh.assess.merge_result import MergeResult, is_absence, is_failure
 from gitmesh.assess.outcomes import node_running, version_state
 from gitmesh.assess.overview import describe_cause, logs_of_run, without_commands
-from gitmesh.assess.serving import Serving, serving_version
-from gitmesh.assess.status import STOPPED, MeshStatus
+from gitmesh.assess.status import MeshStatus
 from gitmesh.assess.verdict import ChangeState, ChangeVerdict
+from gitmesh.core.model.backup import hand_command
 from gitmesh.core.model.condition import Reason, Severity
 from gitmesh.core.model.error_excerpt import error_line
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import PRODUCTION
 from gitmesh.report.refusals.markdown import code, fence_for, prose
+from gitmesh.report.status.merge_facts import (
+    LIVE,
+    REMOVED,
+    SECRET_UNVERIFIED,
+    STOPPED,
+    describe_impact,
+    label_service,
+    serving_rows,
+)
 from gitmesh.report.status.verdict import brief_stage, gap_lines, stage_lines
 from gitmesh.text.safe import safe
 from gitmesh.text.wording import join_with_and, shorten_at_word
@@ -42,6 +51,7 @@ _BARE_HEADINGS = {
 }
 _PRIVATE_ONLY = "The error is shown only in private repositories."
 _MAX_ROWS = 20
+_MAX_UNFOLDED_LINES = 5
 _MAX_COMMAND_CHARS = 300
 _MAX_BLOCK_CHARS = 30_000
 _MAX_PROSE_CHARS = 6_000
@@ -58,6 +68,10 @@ class CommentFacts(Struct, frozen=True, kw_only=True):
     revert_command: str = ""
     replacement: str = ""
     """A link to the pull request or commit that has replaced the change."""
+    blocker: str = ""
+    """A link to the change because of which main is refused."""
+    overlaps: Sequence[str] = ()
+    """Links to the other changes of the same services."""
     earlier_failure: str = ""
     """The `failure_account` of an earlier version of the comment."""
     shows_output: bool = False
@@ -68,7 +82,7 @@ def status_line(result: MergeResult, *, shows_output: bool) -> str:
     """Return the description of the commit status."""
     verdict = result.verdict
     if verdict is None:
-        return safe(result.reason)
+        return safe(result.reason + f" because of commit {result.blocked_by[:12]}" * bool(result.blocked_by))
     if result.state is ChangeState.DONE:
         return _describe_success(result, verdict.status)
     if result.state is ChangeState.WAITING:
@@ -86,7 +100,7 @@ def status_line(result: MergeResult, *, shows_output: bool) -> str:
 def render_comment(result: MergeResult, facts: CommentFacts) -> str:
     """Return the whole comment, starting with `MARKER`."""
     if result.replaced and facts.earlier_failure and result.state is not ChangeState.DONE:
-        parts = [facts.earlier_failure]
+        parts = [_FAILED, facts.earlier_failure.partition("\n\n")[2]]  # its heading is no longer true
     elif result.state is ChangeState.FAILED:
         parts = list(_failure_parts(result, facts))
     elif result.state is ChangeState.DONE:
@@ -96,8 +110,11 @@ def render_comment(result: MergeResult, facts: CommentFacts) -> str:
         parts += _last_report_parts(result.last_problems[:_MAX_ROWS], facts)
     else:
         parts = list(_waiting_parts(result, facts))
+    if facts.overlaps:
+        parts.append(f"It overlapped with {join_with_and(facts.overlaps)}, which changed the same service.")
     if facts.replacement:
-        parts.append(f"**{'Reverted' if result.is_reverted else 'Replaced'} by {facts.replacement}.**")
+        verb = "Reverted" if result.is_reverted else "Replaced"
+        parts.append(f"**{verb} by {facts.replacement},** which has its own result.")
     elif result.replaced:
         parts += ["It has since been replaced:", _list(_as_prose(result.replaced))]
     return "\n\n".join([MARKER + _FINAL * result.is_final, *filter(None, parts)])
@@ -122,7 +139,7 @@ def failure_account(comment: str) -> str:
 
 
 def may_quote_output(account: str) -> bool:
-    return account.startswith(f"{_FAILED}\n\n{_OUTPUT}")
+    return account.partition("\n\n")[2].startswith(_OUTPUT)
 
 
 def brief_failure_account(line: str) -> str:
@@ -136,22 +153,8 @@ def _describe_success(result: MergeResult, status: MeshStatus) -> str:
         return f"{scope.paused} is paused" if scope.paused else f"applied on {join_with_and(scope.nodes)}"
     by_label: dict[str, list[str]] = {}
     for id_ in scope.services:
-        by_label.setdefault(_label(result, status, id_), []).append(id_)
+        by_label.setdefault(label_service(status, scope, id_), []).append(id_)
     return "; ".join(f"{label}: {join_with_and(ids)}" for label, ids in by_label.items())
-
-
-def _label(result: MergeResult, status: MeshStatus, id_: str) -> str:
-    """Return the state of a service whose change is done. Only a site that has answered is live."""
-    node = node_running(status, id_)
-    if node is None or id_ not in node.assignments:
-        return "removed"
-    if node.assignments[id_] == STOPPED:
-        return "stopped"
-    if id_ in result.verified:
-        return "live"
-    if error := result.site_errors.get(id_):
-        return f"running, but its front page answers HTTP {error}"
-    return "running, site unverified" if status.services[id_].urls else "running"
 
 
 def _success_parts(result: MergeResult, facts: CommentFacts) -> Iterator[str]:
@@ -160,8 +163,11 @@ def _success_parts(result: MergeResult, facts: CommentFacts) -> Iterator[str]:
         yield prose(result.reason) if result.replaced else "This change affects no service."
         return
     status, scope = result.verdict.status, result.scope
-    labels = {id_: _label(result, status, id_) for id_ in scope.services}
-    is_live = "live" in labels.values() and set(scope.sites).issubset(result.verified)
+    labels = {id_: label_service(status, scope, id_) for id_ in scope.services}
+    with_sites = {
+        label for id_, label in labels.items() if id_ in status.services and status.services[id_].urls
+    }
+    is_live = with_sites - {STOPPED} == {LIVE}
     yield f"### ✅ {'Live' if is_live else 'Deployed'} {_duration(facts.seconds)} after the merge"
     if labels:
         yield _list(_service_row(result, status, id_, label) for id_, label in labels.items())
@@ -173,15 +179,15 @@ def _success_parts(result: MergeResult, facts: CommentFacts) -> Iterator[str]:
 
 def _service_row(result: MergeResult, status: MeshStatus, id_: str, label: str) -> str:
     facts, node = status.services.get(id_), node_running(status, id_)
-    if facts is None or node is None or label in ("removed", "stopped"):
+    if facts is None or node is None or label in (REMOVED, STOPPED):
         return f"{code(id_)}: {label}"
     details = [label]
     if version := str(version_state(status, node, id_)):
         details.append(f"version {code(version)}")
     if len(copies := status.copies_of(id_)) > 1:
         details.append(f"{len(copies)} copies")
-    if result.scope.services[id_] is HistoryEvent.SECRET:
-        details.append("with its new secret")
+    if id_ in result.scope.renewed and label != SECRET_UNVERIFIED:
+        details.append("with the requested secret")
     if id_ in status.previews or facts.environment != PRODUCTION:
         details.append("preview" if id_ in status.previews else f"in {code(facts.environment)}")
     details += (f"<{url}>" if _PLAIN_URL.fullmatch(url) else code(url) for url in facts.urls)
@@ -193,16 +199,22 @@ def _waiting_parts(result: MergeResult, facts: CommentFacts) -> Iterator[str]:
     yield f"### ⏳ Deploying {services}" if services else "### ⏳ Waiting"
     verdict = result.verdict
     lines = _waiting_lines(verdict, shows_output=facts.shows_output) if verdict else [result.reason]
-    yield _list(_as_prose(lines))
+    if facts.blocker:
+        yield f"Main is refused because of {facts.blocker}. This change deploys once that is fixed."
+    else:
+        yield _list(_as_prose(lines))
 
 
 def _waiting_lines(verdict: ChangeVerdict, *, shows_output: bool) -> list[str]:
-    causes = verdict.selection.causes
+    absent = [each for each in verdict.selection.causes if is_absence(each.condition)]
+    causes = [each for each in verdict.selection.causes if each not in absent]
+    lines = [f"{each.condition.subject} is not responding; this deploys when it returns" for each in absent]
     if shows_output:
         lasting = [each for each in causes if each.condition.severity is not Severity.WAITING]
-        lines = list(stage_lines(verdict, lasting, folds=False))
+        rest = replace(verdict, selection=replace(verdict.selection, causes=causes))
+        lines += stage_lines(rest, lasting, folds=False) if causes or not absent else ()
     else:
-        lines = [*(brief_stage(each.condition) for each in causes), *gap_lines(verdict)]
+        lines += [*(brief_stage(each.condition) for each in causes), *gap_lines(verdict)]
     return list(dict.fromkeys(lines)) or ["the nodes have not reported yet"]
 
 
@@ -218,7 +230,10 @@ def _last_report_parts(causes: Sequence[Cause], facts: CommentFacts) -> Iterator
 
 def _failure_parts(result: MergeResult, facts: CommentFacts) -> Iterator[str]:
     verdict = result.verdict
-    yield _FAILED
+    impact = describe_impact(verdict.status, result.scope) if verdict else ""
+    if not (verdict or result.replaced):
+        impact = "the nodes keep the previous version"
+    yield f"{_FAILED}: {impact}" if impact else _FAILED
     if result.last_problems and facts.shows_output:
         yield _OUTPUT
         yield from _described_failures(result.last_problems[:_MAX_ROWS])
@@ -226,24 +241,36 @@ def _failure_parts(result: MergeResult, facts: CommentFacts) -> Iterator[str]:
         yield from _as_prose([result.reason])
     elif facts.shows_output:
         yield _OUTPUT
-        yield from _described_failures(_failures(verdict), gap_lines(verdict)[:_MAX_ROWS])
+        yield from _described_failures(_failures(verdict))
     else:
-        yield _list(_as_prose([*map(_name_cause, _failures(verdict)), *gap_lines(verdict)]))
+        yield _list(_as_prose(list(map(_name_cause, _failures(verdict)))))
         names = sorted(set(map(module_of, result.scope.services)))
         command = " ".join(["gitmesh status", *names[:_MAX_ROWS]])
         yield f"{_PRIVATE_ONLY} To see it, run {code(command)}."
     if result.replaced:
         return
     yield _ADVICE
-    if verdict is None:
-        yield "The nodes keep their current deployment."
+    if verdict:
+        yield _list(serving_rows(verdict.status, result.scope))
+    yield from _advice_parts(result, facts)
+
+
+def _advice_parts(result: MergeResult, facts: CommentFacts) -> Iterator[str]:
+    """Advise a revert only if the change may be the cause, and if the revert would work."""
+    verdict, advises_revert = result.verdict, result.is_suspect and result.can_be_reverted
+    if advises_revert:
+        yield f"**To undo this change,** {facts.revert_steps}, and merge the result. Or, in a clone:"
+        yield _block([facts.revert_command])
+    elif result.is_suspect and result.scope.supplied:
+        commands = join_with_and(code(f"{hand_command(name)} --pr") for name in result.scope.supplied)
+        yield f"A revert cannot bring back an earlier secret. Supply a working value with {commands}."
+    elif result.is_suspect:
+        yield "A revert would conflict, be refused or repair nothing. `gitmesh status` suggests a fix."
     else:
-        yield _list(_serving_rows(verdict.status, result.scope.services))
-    yield f"**To undo this change,** {facts.revert_steps}, and merge the result. Or, in a clone:"
-    yield _block([facts.revert_command])
+        yield "Nothing points to this change as the cause. `gitmesh status` suggests a fix."
     failures = [each.condition for each in _failures(verdict)] if verdict else []
     retrying = sorted({node_of(each.subject) for each in failures if each.reason is Reason.RELEASE_FAILED})
-    if retrying or result.scope.migrating:
+    if advises_revert and (retrying or result.scope.migrating):
         yield "A revert does not undo what a release job has already changed in the database."
     if retrying:
         nodes = join_with_and(map(code, retrying))
@@ -252,13 +279,13 @@ def _failure_parts(result: MergeResult, facts: CommentFacts) -> Iterator[str]:
 
 def _failures(verdict: ChangeVerdict) -> list[Cause]:
     causes = [each for each in verdict.overview.causes if each not in verdict.selection.earlier]
-    failures = [each for each in fold_causes(causes) if each.condition.severity.needs_attention]
-    return failures[:_MAX_ROWS]
+    return [each for each in fold_causes(causes) if is_failure(each.condition)][:_MAX_ROWS]
 
 
 def _without_retry_advice(cause: Cause) -> Cause:
-    """Leave the retry for the end of the comment: it needs SSH, and does not help a wrong migration."""
-    return without_commands(cause) if cause.condition.reason is Reason.RELEASE_FAILED else cause
+    """Leave the commands for the advice at the end, which suits a reader without SSH."""
+    has_advice = cause.condition.reason in (Reason.RELEASE_FAILED, Reason.SECRET_REJECTED)
+    return without_commands(cause) if has_advice else cause
 
 
 def _name_cause(cause: Cause) -> str:
@@ -266,39 +293,25 @@ def _name_cause(cause: Cause) -> str:
     return f"{cause.condition.subject}{others} ({cause.condition.reason})"
 
 
-def _described_failures(causes: Sequence[Cause], gaps: Sequence[str] = ()) -> Iterator[str]:
-    """Yield each cause as a paragraph, followed by the program's output and the command for all of it."""
-    paragraphs = _as_prose([*(describe_cause(_without_retry_advice(each)) for each in causes), *gaps])
-    for cause, paragraph in zip(causes, paragraphs, strict=False):
+def _described_failures(causes: Sequence[Cause]) -> Iterator[str]:
+    """Yield each cause as a paragraph with its error, followed by the program's output."""
+    paragraphs = _as_prose([describe_cause(_without_retry_advice(each)) for each in causes])
+    for cause, paragraph in zip(causes, paragraphs, strict=True):
+        condition = cause.condition
         yield paragraph
-        if output := cause.condition.excerpt or cause.condition.lines:
+        output = condition.excerpt or condition.lines
+        if is_long := len(output) > _MAX_UNFOLDED_LINES:
+            error = error_line(condition.lines or output)
+            yield f"> {prose(shorten_at_word(safe(error), _MAX_COMMAND_CHARS))}"
+            yield f"<details><summary>Output ({len(output)} lines)</summary>"
+        if output:
             # The margin keeps GitLab from reading a line as a quick action.
             yield _block([f"| {line}" for line in output], _MAX_BLOCK_CHARS // len(causes))
-        if run := cause.condition.run:
-            command = logs_of_run(cause.condition.subject, run).command
+        if run := condition.run:
+            command = logs_of_run(condition.subject, run).command
             yield f"With SSH access, {code(safe(command)[:_MAX_COMMAND_CHARS])} shows the whole run."
-    yield from paragraphs[len(causes) :]
-
-
-def _serving_rows(status: MeshStatus, services: Iterable[str]) -> Iterator[str]:
-    """Yield which version each copy of the services serves."""
-    for id_ in (copy for each in services for copy in status.copies_of(each)):
-        node = node_running(status, id_)
-        if node is None or id_ not in node.assignments:
-            continue
-        serving = serving_version(node, id_) if node.has_accepted(status.seq) else Serving.UNKNOWN
-        tags = version_state(status, node, id_).serving
-        version = f"version {code(', '.join(tags))}" if tags else "the previous version"
-        if serving is Serving.PREVIOUS or (serving is Serving.UNCHANGED and tags):
-            yield f"{code(id_)} still serves {version}."
-        elif serving is Serving.CURRENT:
-            yield f"{code(id_)} runs this change."
-        elif serving is Serving.UNCHANGED:
-            yield f"{code(id_)} has not started this change."
-        elif serving is Serving.NONE:
-            yield f"{code(id_)} is **down**."
-        elif serving is Serving.UNKNOWN:
-            yield f"{code(id_)} has not confirmed which version it serves."
+        if is_long:
+            yield "</details>"
 
 
 def _list(rows: Iterable[str]) -> str:

@@ -119,6 +119,7 @@ def caveat_lines(verdict: ChangeVerdict) -> list[str]:
 
 def unverified_lines(verdict: ChangeVerdict) -> list[str]:
     described = {each.subject for each in verdict.gaps_of(GapKind.SITE_UNREACHED)}
+    described |= {each.subject for each in verdict.selection.conditions if each.reason is Reason.SITE_FAILING}
     lines = [f"unverified: {why}" for id_, why in sorted(verdict.unverified.items()) if id_ not in described]
     if len(lines) > _MAX_SITES:
         lines[_MAX_SITES - 1 :] = [f"unverified: {len(lines) - _MAX_SITES + 1} more sites"]

@@ -322,9 +322,11 @@ def test_the_last_edit_is_recognised_only_without_other_work(team):
 def test_the_wait_covers_every_service_that_a_commit_may_affect(team):
     def awaited(files):
         team.commit(files)
-        return affected_services(team.clone, files)
+        names = affected_services(team.clone, files).names
+        return names if names is None else list(names)
 
     assert awaited({GITEA: WORKERS}) == ["gitea@athens"]
+    assert awaited({GITEA: f"{WORKERS}# a comment\n"}) is None
     assert awaited({GITEA: FILES[GITEA], "nodes/sparta.yaml": "address: 10.7.0.12\n"}) == []
     module = "modules/caddy/module.yaml"
     both = awaited({GITEA: WORKERS, module: FILES[module].replace("2.10", "2.11")})

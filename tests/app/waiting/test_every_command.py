@@ -20,7 +20,7 @@ from gitmesh.app.waiting.await_restore import await_points, await_restore
 from gitmesh.app.waiting.await_service import await_service
 from gitmesh.app.waiting.pushed_change import sites_of
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.assess.expectation import Evidence, Expectation, ExpectedSite, SiteAnswer, SiteProbe
+from gitmesh.assess.expectation import Evidence, Expectation, SiteAnswer, SiteProbe
 from gitmesh.assess.history import HistoryEvent
 from gitmesh.assess.merge_result import MergeScope, expect_merge, judge_merge
 from gitmesh.assess.verdict import ChangeState, Outcome, judge
@@ -308,15 +308,17 @@ def test_verdict_of_each_command(waits, name):
     ("expected", "names"),
     [
         (ChangeState.DONE, "healthy, other service failed"),
-        (ChangeState.WAITING, "node behind, node paused, no sign of the service, secret rotating"),
-        (ChangeState.FAILED, "node silent, rolled back, job failed, dead edge, only node sees 502"),
+        (
+            ChangeState.WAITING,
+            "node behind, node silent, node paused, no sign of the service, secret rotating",
+        ),
+        (ChangeState.FAILED, "rolled back, job failed, dead edge, only node sees 502"),
         (ChangeState.SUPERSEDED, "stopped"),
     ],
 )
 def test_verdict_on_a_merged_pull_request(expected, names):
     """The controller does not wait or request sites, so it has no column."""
-    sites = {SHOP: ExpectedSite("https://shop.example.org", EDGE)}
-    scope = MergeScope(services={SHOP: HistoryEvent.CHANGED}, running=[SHOP], sites=sites)
+    scope = MergeScope(services={SHOP: HistoryEvent.CHANGED}, running=[SHOP])
     for name in names.split(", "):
         status = STATES[name](Expectation()).status
         assert judge_merge(scope, expect_merge(scope, status), status).state is expected, name
@@ -328,9 +330,11 @@ THROUGH_A_COLUMN = {
     "app/add/run.py": "add",
     "app/backup/restore_point.py": "poi",
     "app/recover/stages.py": "rec",
+    "app/waiting/await_moves.py": "log",
     "cli/commands/backup.py": "bak",
     "cli/commands/node.py": "syn",
     "cli/commands/restore.py": "res",
+    "cli/output/published.py": "set",
 }
 """The files that need more than a clone to reach their wait, with the column of what they call."""
 OWN_LOOPS = {

@@ -245,7 +245,7 @@ def test_root_expiry_notification_schedule(world: World, webhook: Webhook) -> No
 def test_documented_cron_line_alerts_when_origin_is_unreachable(
     world: World, webhook: Webhook, tmp_path: Path
 ) -> None:
-    page = (PROJECT / "docs/how-to/monitoring.md").read_text()
+    page = (PROJECT / "docs/how-to/alerts.md").read_text()
     (command,) = re.findall(r"^(?:\* +){5}(.+)", page, re.MULTILINE)
     git(tmp_path, "clone", "-q", world.origin, "hellas")
     environment = {

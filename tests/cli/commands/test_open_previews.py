@@ -106,7 +106,9 @@ def test_recovery_restarts_previews_without_awaiting_them(mesh, monkeypatch):
 
     monkeypatch.setattr(stages, "await_restore", wait := Mock())
     monkeypatch.setattr(stages, "fsops", Mock())
-    recovery = Mock(folder=mesh, plan=Mock(services=services, done=["cleared"]), _open=lambda: checkout)
+    recovery = Mock(
+        folder=mesh, plan=Mock(services=services, returned=(), done=["cleared"]), _open=lambda: checkout
+    )
     stages.MeshRecovery.run(recovery, 1, Mock())
     assert {PREVIEW, "postgres@athens"} & {*wait.call_args.args[1]} == {"postgres@athens"}
 

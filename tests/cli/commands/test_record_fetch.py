@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from gitmesh.app.workspace.behind_main import open_to_edit
 from tests.cli.mesh_setup import gitmesh
 from tests.world import World, git
 
@@ -33,3 +34,11 @@ def test_move_gives_the_same_advice_before_and_after_a_fetch(world: World) -> No
     git(world.mesh, "fetch", "-q")
     after = gitmesh("move", "gitea@athens", "sparta", "--repo", world.mesh)
     assert (before.exit_code, before.output) == (0, after.output)
+
+
+def test_purge_keeps_the_newest_downloaded_record_without_origin(world: World) -> None:
+    assert gitmesh("status", "--repo", world.mesh).output  # which fills its own cache
+    git(world.mesh, "update-ref", "-d", DEPLOY)
+    git(world.mesh, "remote", "set-url", "origin", str(world.folder / "missing.git"))
+    checkout = open_to_edit(world.mesh, fetch=True)
+    assert checkout.record.assignments and checkout.as_published().record == checkout.record

@@ -74,6 +74,17 @@ def test_move_locates_directories_from_record(mesh: Path) -> None:
     assert "were on athens, which is revoked: files; restore them from a backup\n" in stolen
 
 
+@pytest.mark.parametrize(("origin", "exit_code"), [(None, 3), ("sparta", 0)])
+def test_only_a_service_that_awaits_its_data_moves_to_a_revoked_node(mesh: Path, origin, exit_code) -> None:
+    path = "/var/lib/mesh/gitea/files"
+    moving = {"files": {"node": origin, "location": path}} if origin else {}
+    fake_record(mesh, gitea_athens={"as": "gitea_athens", "places": {"files": path}, "moving": moving})
+    node = mesh / "nodes/sparta.yaml"
+    node.write_text(node.read_text() + "state: revoked\n")
+    assert gitmesh("move", "gitea@athens", "sparta").exit_code == exit_code
+    assert (mesh / GITEA).exists() == bool(exit_code)
+
+
 @pytest.mark.rule("G8")
 def test_refusal_based_on_record_suggests_fetch(mesh: Path) -> None:
     made = {"database": {"contract": "postgres-database", "as": "gitea_athens"}}

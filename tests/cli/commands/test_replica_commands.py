@@ -91,7 +91,7 @@ def test_the_edge_probes_every_copy(shop, calls):
 
 @pytest.mark.parametrize("name", ["shop", "shop@delphi"])
 def test_history_has_only_the_lead(calls, name):
-    assert [each["service"] for each in read("history", "history", name)["history"]] == [COPIES[0]]
+    assert {each["service"] for each in read("history", "history", name)["history"]} == {COPIES[0]}
 
 
 def test_what_if_names_the_single_points(calls):
@@ -126,7 +126,7 @@ def test_overview_links_the_copies(calls, tmp_path):
 
 
 def test_sync_option_awaits_the_whole_service(shop):
-    assert "shop" in affected_services(OperatorClone(shop.mesh), [SHOP])
+    assert "shop" in affected_services(OperatorClone(shop.mesh), [SHOP]).names
 
 
 @pytest.mark.parametrize("follow", [(), ("--follow",)])

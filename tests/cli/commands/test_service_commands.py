@@ -20,7 +20,7 @@ from gitmesh.app.remote.access import HERE, Route
 from gitmesh.app.services import fresh_reports
 from gitmesh.app.status.mesh_status import PublishedMesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.assess.what_if import loss_of
+from gitmesh.assess.what_if import losses_of
 from gitmesh.cli.output import progress
 from gitmesh.core.model import codec
 from gitmesh.core.model.condition import Condition, Reason
@@ -264,7 +264,7 @@ def test_what_if_lists_outages_and_unique_data(world: World) -> None:
 def test_what_if_lists_git_repository_for_backup() -> None:
     holder = "gitmesh-git@delphi"
     record = codec.decode(Record, {"assignments": {holder: {"as": "git"}}, "holders": {"mesh-git": holder}})
-    text = render(loss_of("delphi", ["delphi"], record, []))
+    text = render(losses_of(["delphi"], ["delphi"], record, [])["delphi"])
     assert f"(recoverable only from a backup):\n  {holder}.repo" in text and "restore-the-first-node" in text
 
 

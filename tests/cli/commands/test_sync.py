@@ -235,6 +235,7 @@ def test_edited_tag_is_reported_until_the_digest_changes(mesh: World, release: s
 
 @pytest.mark.system
 def test_sites_are_requested_through_the_proxy(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gitmesh.assess.gaps.has_routes", lambda *_: True)  # no Caddy runs here
     monkeypatch.setattr(socket, "create_connection", Mock(side_effect=ConnectionRefusedError))
     mesh.write("modules/notes/module.yaml", f"{NOTES}    http: 8080\n")
     for node in ("athens", "sparta"):
