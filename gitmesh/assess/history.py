@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from enum import StrEnum
+from math import inf
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
@@ -14,6 +16,7 @@ from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.image_versions import distinct_tags
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.revision import RevisionPart
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
 from gitmesh.text.release_notes import ApplicationCommit
 
@@ -57,8 +60,8 @@ class HistoryEntry(Struct, frozen=True, kw_only=True):
     is_stopped: bool = False
     is_retagged: bool = False
     """Whether the tags changed without their digests."""
-    is_request: bool = False
-    """Whether only its requests to providers changed, which leaves its containers as they are."""
+    parts: frozenset[RevisionPart] = frozenset()
+    """The parts of the revision that differ."""
     until: int | None = None
     """The approval of the service's next entry, or None if this is its newest."""
     commits: Sequence[CommitSummary] = ()
@@ -112,23 +115,35 @@ class HistoryEntry(Struct, frozen=True, kw_only=True):
 def with_outcomes(
     entries: Iterable[HistoryEntry], status: MeshStatus | None, kept: KeptOutcomes
 ) -> list[HistoryEntry]:
-    """Return the entries with the results that their nodes have reported."""
-    judged = []
-    for entry in entries:
+    """Return the entries, which are newest first, with the results that their nodes have reported."""
+    listed, judged = list(entries), []
+    by_service: dict[str, list[HistoryEntry]] = defaultdict(list)
+    for entry in listed:
+        by_service[entry.service].append(entry)
+    for entry in listed:
         has_run = entry.event is not HistoryEvent.REMOVED and not entry.is_stopped
-        judged.append(_with_outcome(entry, status, kept) if has_run else entry)
+        judged.append(_with_outcome(entry, status, kept, by_service[entry.service]) if has_run else entry)
     return judged
 
 
-def _with_outcome(entry: HistoryEntry, status: MeshStatus | None, kept: KeptOutcomes) -> HistoryEntry:
+def _with_outcome(
+    entry: HistoryEntry, status: MeshStatus | None, kept: KeptOutcomes, history: Sequence[HistoryEntry]
+) -> HistoryEntry:
     id_ = entry.service
-    if recorded := [each for each in known_outcomes(status, kept, id_) if _is_verdict_on(each, entry)]:
+    outcomes = known_outcomes(status, kept, id_)
+    config, secrets = (_span_of(part, entry, history) for part in (RevisionPart.CONFIG, RevisionPart.SECRETS))
+    if recorded := [each for each in outcomes if _is_verdict_on(each, entry, config, secrets)]:
         entry = replace(entry, result=recorded[-1].result, reason=recorded[-1].reason)
     if not (status and (node := node_running(status, id_))):
         return entry
     is_current = entry.until is None and entry.time <= status.approved and id_ in node.assignments
     if is_current and (failure := change_failure(status, node, id_)):
         return replace(entry, result=ConfigResult.FAILED, reason=failure)
+    if is_current and RevisionPart.SECRETS in entry.parts:
+        if any((each.subject, each.reason) == (id_, Reason.SECRET_REJECTED) for each in node.conditions):
+            return replace(entry, result=ConfigResult.FAILED, reason=Reason.SECRET_REJECTED)
+        if id_ in node.outdated:
+            return replace(entry, result=ConfigResult.UNKNOWN, reason=None)
     is_undecided = any(each.result is ConfigResult.UNKNOWN for each in node.outcomes.get(id_, ())[-1:])
     if is_current and not recorded and not is_undecided and node.has_accepted(status.seq):
         is_serving = serving_version(node, id_) is Serving.CURRENT
@@ -136,13 +151,43 @@ def _with_outcome(entry: HistoryEntry, status: MeshStatus | None, kept: KeptOutc
     return entry
 
 
-def _is_verdict_on(outcome: ConfigOutcome, entry: HistoryEntry) -> bool:
+class _Span(Struct, frozen=True):
+    """The approvals that set a part of a revision and that next changed it, as far as they are listed."""
+
+    since: int
+    until: float
+
+
+def _span_of(part: RevisionPart, entry: HistoryEntry, history: Sequence[HistoryEntry]) -> _Span:
+    changes = [each.approval for each in history if part in each.parts]
+    since = max((each for each in changes if each <= entry.approval), default=0)
+    return _Span(since, min((each for each in changes if each > entry.approval), default=inf))
+
+
+def _is_verdict_on(outcome: ConfigOutcome, entry: HistoryEntry, config: _Span, secrets: _Span) -> bool:
     """Return whether the node judged this deployment. It does not judge a resume again."""
     has_ended = entry.until is not None and outcome.first >= entry.until
     if has_ended or outcome.last < entry.approval or outcome.result is ConfigResult.UNKNOWN:
         return False
+    if outcome.result is ConfigResult.HEALTHY and _had_other_secrets(outcome, entry.approval, secrets):
+        return False
     if entry.event in (HistoryEvent.SECRET, HistoryEvent.RESUMED):
-        return outcome.first >= entry.approval or outcome.since >= entry.time
-    # A node that missed a change and its reversal has one outcome for the time before and after both.
-    spans_it = entry.until is not None and outcome.first < entry.approval and outcome.last >= entry.until
-    return entry.is_request or not spans_it
+        is_judged = outcome.first >= entry.approval or outcome.since >= entry.time
+        return is_judged and not _was_missed(outcome, config)
+    # Callers that list a single entry do not know which later one changed the configuration.
+    until = entry.until if config.since == entry.approval and entry.until else config.until
+    return not _was_missed(outcome, _Span(config.since, until))
+
+
+def _was_missed(outcome: ConfigOutcome, config: _Span) -> bool:
+    """A node that missed a change and its reversal has one outcome for the time before and after both."""
+    return outcome.first < config.since and outcome.last >= config.until
+
+
+def _had_other_secrets(outcome: ConfigOutcome, approval: int, secrets: _Span) -> bool:
+    """Return whether a configuration may have worked only with secrets from before or after `approval`."""
+    if (worked_with := outcome.with_secrets) is None:
+        return False
+    if secrets.since == approval or secrets.since > outcome.first:
+        return not secrets.since <= worked_with < secrets.until
+    return 0 < worked_with < approval

@@ -1,7 +1,7 @@
 """Give one service its configuration from an earlier commit, in memory (G6).
 
-Only the module and the keys listed here are restored. Trust roots, node keys, secrets, requests and the state
-of a service or its data therefore never go back.
+The module, the assignment and the shared settings that the service reads are restored. Trust roots, node
+keys, secrets, requests and the state of a service or its data never go back.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.format_versions import is_strict
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Json, Mesh
+from gitmesh.core.model.replicas import all_copies
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
 from gitmesh.core.plan.shared_files import changed_modules
 from gitmesh.core.resolve.grants import HOST_JOB
@@ -27,8 +28,14 @@ from gitmesh.repo.yaml.edit import add, drop, put
 from gitmesh.repo.yaml.strict import strictly_equal
 
 _Keys = tuple[str, ...]
-_ASSIGNMENT_MAPS = ("values", "place", "images")
-_ASSIGNMENT_KEYS = ("uses", "auto-use", "without", "grants", "connects", "outbound")
+_NEVER_RESTORED = {
+    *("module", "as", "disposable"),  # they say which service this is
+    *("environment", "shared", "holds"),  # other services rely on them
+    *("label", "every", "except"),  # a spread's nodes, which add and remove services
+    *("restore", "fresh", "moved", "from", "keys-from"),  # they describe the data, which stays
+    "stopped",
+}
+"""The keys of an assignment or spread that keep their present values."""
 _NODE_KEYS = ("labels", "ipv6")
 _MESH_KEYS = ("domain", "timezone", "behind-proxy")
 
@@ -51,7 +58,9 @@ def with_earlier_config(current: Checkout, earlier: Checkout, service: Assignmen
     settings = list(_shared_settings(earlier.mesh, service))
     settings += [(service.at.file, ("pins", name)) for name in sorted(added_pins)]
     if result.resolve()[1]:  # a setting's effect on the service shows only once the mesh resolves
-        result = _restore_relevant(result, earlier, service, settings)
+        result = _restore_relevant(
+            result, earlier, service, [*settings, *_choices_of_others(earlier.mesh, service)]
+        )
     return _restore_relevant(result, earlier, service, settings)
 
 
@@ -144,7 +153,8 @@ def service_differs(one: Checkout, other: Checkout, id_: str) -> bool:
     if one is other:
         return False
     if plan := plan_between(one, other):
-        return id_ in plan.affected
+        leads = all_copies(one.resolve()[0].record) | all_copies(other.resolve()[0].record)
+        return any(leads.get(each, each) == id_ for each in plan.affected)
     old_refusals, new_refusals = one.resolve()[1], other.resolve()[1]
     return not old_refusals or old_refusals != new_refusals
 
@@ -170,12 +180,10 @@ def _edited(checkout: Checkout, changes: Changes) -> Checkout:
 def _shared_settings(mesh: Mesh, service: Assignment) -> Iterator[tuple[str, _Keys]]:
     """Yield the file and keys of each shared setting that the service may read. No keys mean the file."""
     if module := mesh.modules.get(service.module):
-        contracts = {*module.provides, *(each.contract for each in module.requires.values())}
-        for name in sorted(contracts):
+        required = {each.contract for each in module.requires.values()}
+        for name in sorted({*module.provides, *required}):
             yield f"contracts/{name}.yaml", ()
-            for key in choice_keys(mesh, service, name):
-                yield "mesh.yaml", ("choose", key)
-                yield f"choose.d/{key}.yaml", (key,)
+            yield from _choices(mesh, service, name) if name in required else ()
     for key in _NODE_KEYS:
         yield f"nodes/{service.node}.yaml", (key,)
     yield f"values/{service.source_module}.yaml", ("environments", service.environment)
@@ -185,6 +193,19 @@ def _shared_settings(mesh: Mesh, service: Assignment) -> Iterator[tuple[str, _Ke
     if node := mesh.nodes.get(service.node):
         for label in node.labels:
             yield f"values/{service.source_module}.yaml", ("labels", label)
+
+
+def _choices(mesh: Mesh, service: Assignment, contract: str) -> Iterator[tuple[str, _Keys]]:
+    for key in choice_keys(mesh, service, contract):
+        yield "mesh.yaml", ("choose", key)
+        yield f"choose.d/{key}.yaml", (key,)
+
+
+def _choices_of_others(mesh: Mesh, service: Assignment) -> Iterator[tuple[str, _Keys]]:
+    """Yield the choices of the contracts that the service provides. They are changes of its consumers."""
+    module = mesh.modules.get(service.module)
+    for name in sorted(module.provides) if module else ():
+        yield from _choices(mesh, service, name)
 
 
 def choice_keys(mesh: Mesh, service: Assignment, contract: str) -> list[str]:
@@ -205,12 +226,7 @@ def _earlier_assignment(current: Checkout, earlier: Checkout, service: Assignmen
         old = AssignmentDraft.of(earlier, service.module, service.node).blob
     if HOST_JOB in service.grants and not is_strict(earlier.mesh.gitmesh):  # the jobs ran without a grant
         old = add(old, "grants", HOST_JOB)
-    entries: set[_Keys] = {(key,) for key in _ASSIGNMENT_KEYS}
-    for section in _ASSIGNMENT_MAPS:
-        for blob in (new, old):
-            entries.update((section, name) for name in _value_at(path, blob, [section]) or ())
-    # A pin that has followed its provider to another node stays.
-    entries |= {("pins", name) for name, by in was.pins.items() if by in current.mesh.assignments}
+    entries = {*_entries_of(path, new), *_entries_of(path, old)} - _outdated_entries(current.mesh, was)
     restored = _restore_keys(path, new, old, sorted(entries))
     if restored == new:
         return {}
@@ -220,6 +236,23 @@ def _earlier_assignment(current: Checkout, earlier: Checkout, service: Assignmen
         if assignment and from_spread == replace(assignment, at=was.at, spread=was.spread):
             return {path: None}
     return {path: restored}
+
+
+def _entries_of(path: str, blob: bytes) -> Iterator[_Keys]:
+    """Yield the keys to restore. A map's entries go back one by one, which preserves their comments."""
+    for key, value in (_value_at(path, blob, ()) or {}).items():
+        if key not in _NEVER_RESTORED:
+            yield from [(key, name) for name in value or ()] if isinstance(value, dict | None) else [(key,)]
+
+
+def _outdated_entries(mesh: Mesh, was: Assignment) -> set[_Keys]:
+    """Return the entries that stay, because they name a provider or node that has since moved or left."""
+    kept_pins = {name for name, by in was.pins.items() if by not in mesh.assignments}
+    # `with_earlier_config` drops a new pin only if that makes a difference.
+    kept_pins |= mesh.assignments[was.id].pins.keys() - was.pins.keys()
+    entries: set[_Keys] = {("pins", name) for name in kept_pins}
+    other_nodes = {name for name, node in mesh.nodes.items() if node.is_member} - {was.node}
+    return entries if other_nodes.issuperset(was.replicas) else {*entries, ("replicas",)}
 
 
 def _earlier_module(current: Checkout, earlier: Checkout, name: str) -> Changes:

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
 from gitmesh.app.checks.plan import PlannedChange, plan_checkout
-from gitmesh.app.edits.earlier_config import choice_keys, keeps_module_edits, kept_shared_files, plan_between
+from gitmesh.app.edits.earlier_config import plan_between
+from gitmesh.app.edits.lasting_changes import check_last_change, lasting_changes
 from gitmesh.app.edits.rollback_target import (
     EarlierVersion,
+    RollbackTarget,
     SkippedConfig,
     last_healthy_mesh,
     previous_target,
@@ -21,7 +23,7 @@ from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted
-from gitmesh.assess.history import label_subject
+from gitmesh.assess.history import HistoryEntry, label_subject
 from gitmesh.assess.outcomes import change_failure, node_running
 from gitmesh.assess.serving import Serving, serving_versions
 from gitmesh.assess.status import MeshStatus
@@ -35,7 +37,6 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.replicas import all_copies
 from gitmesh.core.model.schedule import RELEASE
 from gitmesh.core.plan.mesh_plan import MeshPlan
-from gitmesh.core.resolve.choose import follows_choose
 from gitmesh.text.wording import join_with_and
 
 _MOVES = (Verb.MOVE_DATA, Verb.MOVE_DIRECTORY)
@@ -66,17 +67,20 @@ class Rollback(Struct, frozen=True, kw_only=True):
     """Whether the node kept or restored a version from before the change that is undone."""
 
 
-def plan_rollback(checkout: Checkout, name: str, to: str | None, status: MeshStatus | None) -> Rollback:
+def plan_rollback(
+    checkout: Checkout, name: str, to: str | None, status: MeshStatus | None, history: Iterable[HistoryEntry]
+) -> Rollback:
     """Plan a service's return to the revision `to` (default: its previous deployed configuration).
 
     `status` shows which configurations failed and which version is serving, if it could be read.
+    `history` includes the service's entries, newest first.
     Raises CommandError, RepoError, and UnresolvedCommitError if the mesh refuses that configuration.
     """
     _check_not_removed(checkout.require_settings(), name)
     service = require_assignment(checkout, name)
     on_previous, serving = _serving_previous(status), {}
     if to is None:
-        target = previous_target(checkout, service, status)
+        target = _target_before_last_change(checkout, service, status, history)
     else:  # the commit may be older than the version that is serving
         target = target_at(checkout, service, to, status)
         if service.id in on_previous and (mesh := last_healthy_mesh(checkout, service.id, status)):
@@ -96,9 +100,15 @@ def plan_rollback(checkout: Checkout, name: str, to: str | None, status: MeshSta
         cautions.append(f"this also changes {', '.join(others)}")
     if changes:
         cautions += _data_cautions(change, [service.id, *others], on_previous, serving)
-        cautions += _lasting_changes(version, service)
+        cautions += map(str, lasting_changes(checkout, version.earlier, version.restored, service))
         notes += _rejected_release_jobs(change, service.id, status)
         notes += _kept_module_images(version, service)
+        if node_of(version.ran_as) != service.node:
+            notes.append(
+                f"the move from {node_of(version.ran_as)} stays, because a rollback moves no service"
+            )
+    elif to:
+        notes += map(str, lasting_changes(checkout, version.earlier, version.restored, service))
     up_to_date = {service.at.file: checkout.files[service.at.file]}
     commit = version.earlier.commit
     assert commit is not None
@@ -116,6 +126,18 @@ def plan_rollback(checkout: Checkout, name: str, to: str | None, status: MeshSta
         cautions=cautions,
         is_serving_previous=service.id in on_previous,
     )
+
+
+def _target_before_last_change(
+    checkout: Checkout, service: Assignment, status: MeshStatus | None, history: Iterable[HistoryEntry]
+) -> RollbackTarget:
+    try:
+        target = previous_target(checkout, service, status)
+    except RefusedError:
+        check_last_change(checkout, service, history, None, status)  # its refusal says more
+        raise
+    check_last_change(checkout, service, history, target, status)
+    return target
 
 
 def describe_config(checkout: Checkout, id_: str, commit: str) -> str:
@@ -288,30 +310,3 @@ def _kept_module_images(version: EarlierVersion, service: Assignment) -> Iterato
                 f"the module keeps {image.partition('@')[0]} for {join_with_and(followers)}; to undo that "
                 f"for all of them, unless it has migrated their data, run: {command}"
             )
-
-
-def _lasting_changes(version: EarlierVersion, service: Assignment) -> Iterator[str]:
-    """Yield the later changes that stay, because the operator may have meant to undo one of them."""
-    then, now = version.earlier.mesh, version.restored.mesh
-    if service.restore and service.restore != then.assignments[service.id].restore:
-        yield f"the data of {service.id} was restored since, and stays as it is"
-    if keeps_module_edits(version.restored, version.earlier, service):
-        yield f"later edits of the module `{service.source_module}` still apply, except for its images"
-    for path in kept_shared_files(version.restored, version.earlier, service):
-        yield f"later edits of {path} still apply, because other services depend on them"
-    resolution = version.restored.resolve()[0]
-    for binding in resolution.bindings.values():
-        if binding.consumer.id != service.id or not follows_choose(binding.rule):
-            continue
-        contract = binding.requirement.contract
-        if any(then.choose.get(key) != now.choose.get(key) for key in choice_keys(now, service, contract)):
-            fix = f"gitmesh choose {contract} PROVIDER"
-            yield f"the provider {binding.by} was chosen since, and stays; to change it, run: {fix}"
-    for secret in resolution.secrets.values():
-        if secret.assignment != service.id:
-            continue
-        if secret.handed and then.handed.get(secret.handed) != now.handed.get(secret.handed):
-            fix = f"gitmesh hand {secret.handed}"
-            yield f"the secret {secret.handed} keeps its newer value; to supply the old value, run: {fix}"
-        elif now.rotations.get(secret.id, 0) > then.rotations.get(secret.id, 0):
-            yield f"the secret {secret.id} was rotated since, and keeps its new value"

@@ -22,7 +22,12 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import assignment_path, module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Mesh
-from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult, outcome_of_approval
+from gitmesh.core.model.service_outcomes import (
+    ConfigOutcome,
+    ConfigResult,
+    failure_reason,
+    outcome_of_approval,
+)
 from gitmesh.repo.git.approved_commit import deployed_commits
 from gitmesh.repo.git.history import distinct_versions
 from gitmesh.repo.git.kept_outcomes import kept_outcomes
@@ -62,6 +67,8 @@ class RollbackTarget(Struct, frozen=True):
     """The commits of later configurations that were skipped because no report shows that they served."""
     introduced_by: str = ""
     """The deployment that `history` lists for the version, unless the operator has named a commit."""
+    is_repeated: bool = False
+    """Whether the service is already rolled back to this version."""
 
 
 class _DeployedConfig(Struct, frozen=True):
@@ -192,6 +199,7 @@ def previous_target(checkout: Checkout, service: Assignment, status: MeshStatus 
                 notes=notes,
                 has_served=search.returned_to.has_served,
                 introduced_by=search.introduction(search.returned_to),
+                is_repeated=True,
             )
         doubts.append("this configuration was already undone once; to go further back, pass --to COMMIT")
     assert previous is not None and deployed is not None
@@ -229,10 +237,15 @@ def target_at(
 
 def last_healthy_mesh(checkout: Checkout, id_: str, status: MeshStatus | None) -> Mesh | None:
     """Return the mesh of the latest deployment in which the service was reported healthy, if any."""
-    for commit, outcome in _outcomes_by_commit(checkout, id_, status).items():
-        if _is_healthy(outcome):
-            return open_mesh(checkout.folder, commit, like=checkout).mesh
-    return None
+    commits = healthy_commits(checkout, id_, status)
+    return open_mesh(checkout.folder, commits[0], like=checkout).mesh if commits else None
+
+
+def healthy_commits(checkout: Checkout, id_: str, status: MeshStatus | None) -> list[str]:
+    """Return the deployed commits in which the service was reported healthy, newest first."""
+    return [
+        commit for commit, each in _outcomes_by_commit(checkout, id_, status).items() if _is_healthy(each)
+    ]
 
 
 def healthy_commit_before(checkout: Checkout, service: Assignment, status: MeshStatus, time: int) -> str:
@@ -250,6 +263,23 @@ def healthy_commit_before(checkout: Checkout, service: Assignment, status: MeshS
         if was and identity_of(was, None) == identity_of(service, None):
             return approvals[approval]
     return ""
+
+
+def failing_since(checkout: Checkout, id_: str, status: MeshStatus | None) -> int:
+    """Return the time since which the service is known to fail, or 0."""
+    since = 0
+    for each in known_outcomes(status, _deploy_branch(checkout)[0], id_):
+        if each.result is not ConfigResult.UNKNOWN:
+            since = (since or each.since) if each.reason else 0
+    node = node_running(status, id_) if status else None
+    if status and node and failure_reason(each for each in node.conditions if each.subject == id_):
+        return since or status.now  # no outcome records the outage of a configuration that has long worked
+    return since
+
+
+def approved_commits(checkout: Checkout) -> Mapping[int, str]:
+    """Return the deployed commits by approval, newest first."""
+    return _deploy_branch(checkout)[1]
 
 
 def _is_healthy(outcome: ConfigOutcome | None) -> bool:
@@ -426,5 +456,5 @@ def _no_earlier_error(service: Assignment) -> RefusedError:
     )
     return RefusedError(
         f"{service.id} has no earlier deployed configuration\n"
-        f"a rollback does not undo an addition, a rename, a stop, a restore or a secret's new value{shared}"
+        f"to undo an addition, a rename or a stop, use `gitmesh remove`, `rename` or `resume`{shared}"
     )

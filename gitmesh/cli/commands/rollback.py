@@ -37,7 +37,8 @@ def rollback(service: str, *, to: str | None, repo: Path | None, form: str) -> N
     are none, it warns and takes the last ones that have not failed. Changes to other services stay. If a
     shared file affects them, or the data may not suit the earlier image, the command asks first.
 
-    Data, secret values, moves and stops are never rolled back. To reset the data too, use `gitmesh restore`.
+    Data, secret values, moves and stops are never rolled back. If the last change cannot be undone, the
+    command exits with 3 and says what to do instead. To reset the data too, use `gitmesh restore`.
     """
     from gitmesh.app.checks.plan import UnresolvedCommitError
     from gitmesh.app.edits.rollback import plan_rollback
@@ -45,6 +46,7 @@ def rollback(service: str, *, to: str | None, repo: Path | None, form: str) -> N
     from gitmesh.app.edits.save_edits import name_change
     from gitmesh.app.publish.titles import describe_new_images
     from gitmesh.app.status.mesh_status import status_if_readable
+    from gitmesh.app.status.rollback_advice import all_entries
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.cli.output.commit_hints import is_proposing
     from gitmesh.cli.output.edits import save_and_print
@@ -53,7 +55,9 @@ def rollback(service: str, *, to: str | None, repo: Path | None, form: str) -> N
     with report_errors_as(form):
         try:
             checkout = open_to_edit(repo, fetch=True, only_committed=is_proposing())
-            planned = plan_rollback(checkout, service, to, status_if_readable(checkout))
+            planned = plan_rollback(
+                checkout, service, to, status_if_readable(checkout), all_entries(checkout)
+            )
         except UnresolvedCommitError as refused:
             exit_refused(refused.refusals, refused.checkout.files, form, "nothing is rolled back")
         if form == "text":
@@ -90,7 +94,8 @@ def _print_plan(planned: Rollback, checkout: Checkout) -> None:
         click.echo(safe(f"skipping {describe(each.commit)}, which failed: {each.reason}"))
     for commit in planned.unconfirmed:
         click.echo(safe(f"skipping {describe(commit)}, which is not known to have served"))
-    click.echo(safe(f"{planned.service} returns to its configuration at {describe(planned.listed_commit)}"))
+    verb = "returns to" if checkout.differing(planned.edit.changes) else "already has"
+    click.echo(safe(f"{planned.service} {verb} its configuration at {describe(planned.listed_commit)}"))
     if not change_options().plans_later:
         click.echo(as_review(change.plan) + "\n")
     if planned.is_serving_previous:

@@ -10,6 +10,7 @@ import pytest
 from gitmesh.app.overview import recent_history
 from gitmesh.cli.main import cli
 from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.health import Health, HealthState
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull.steps import apply
 from gitmesh.report.web.pages import SiteRenderer
@@ -349,6 +350,70 @@ def test_status_of_a_site_leads_to_its_requests(world):
     for names, has_pointer in ((["gitea"], True), (["web"], False), (["athens"], False), ([], False)):
         text = gitmesh("status", *names, "--repo", world.mesh).stdout
         assert text and ("gitmesh logs gitea --requests --errors" in text) == has_pointer
+
+
+def test_status_advises_only_a_rollback_that_works(world):
+    def advised():
+        done = gitmesh("status", "web", "--repo", world.mesh, "--format=json")
+        commands = (each for cause in validated_json("status", done)["causes"] for each in cause["commands"])
+        return {each.split()[1] for each in commands} & {"rollback", "hand", "history"}
+
+    write_version(world, 1)
+    deploy(world, "set web env.KEY --secret", secret="the-first-value")
+    for _ in range(3):
+        world.round(world.pass_time(150))
+    release(world, 2, "bad")
+    assert advised() == {"rollback"}
+    roll_back(world, "web")
+    world.commit_push("Roll back web")
+    assert advised() == {"history"}
+    release(world, 3, "bad")
+    deploy(world, "set web env.KEY --secret", secret="the-second-value")
+    for _ in range(3):
+        world.round(world.pass_time(150))
+    assert advised() == {"hand"}
+
+
+@pytest.mark.parametrize(
+    ("fault", "operations", "code"),
+    [
+        ("release", ["restore", "rotate"], 0),
+        ("none", ["rotate", "stop", "resume", "rotate"], 0),
+        ("none", ["restore", "rotate"], 3),
+        ("operation", ["rotate"], 3),
+    ],
+)
+def test_rollback_skips_an_operation_that_is_not_at_fault(world, monkeypatch, fault, operations, code):
+    def run_for_a_while():
+        for _ in range(2):
+            world.round(world.pass_time(150))
+
+    more = """\
+    files: {/key: '${key:value}'}
+    mounts: {/data: data}
+requires:
+  key: {module: secret}
+  data: {host: directory, owner: '0:0', mode: '0700'}
+"""
+    write_version(world, 1, more=more)
+    good = deploy(world)
+    run_for_a_while()
+    write_version(world, 1, "bad" if fault == "release" else "fine", more)
+    deploy(world)
+    run_for_a_while()
+    for each in operations:
+        if each == "restore":
+            world.edit("mesh.yaml", ["backup"], {"url": "s3:https://storage.example.org/backups"})
+            deploy(world, "hand --new backup-storage --stdin", secret="KEY=value")
+            world.edit("assignments/athens/web.yaml", ["restore"], {"point": "4f2a9c1e", "request": 1})
+            deploy(world)
+        else:
+            deploy(world, f"{each} web@athens{'.key' * (each == 'rotate')}")
+    if fault == "operation":
+        monkeypatch.setattr(GreetingRuntime, "health", lambda *_: Health(HealthState.UNHEALTHY, "HTTP 500"))
+        run_for_a_while()
+    done = roll_back(world, "web --yes", code)
+    assert code or (done["rollback"]["to"] == good and done["rollback"]["warnings"])
 
 
 def test_rollback_skips_what_no_node_has_run(world):

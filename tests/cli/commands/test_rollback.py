@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 import shutil
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
+from msgspec.structs import replace
 
+from gitmesh.app.edits.rollback import plan_rollback
+from gitmesh.app.edits.rollback_target import approved_commits
 from gitmesh.app.publish.edit_scope import publish_all_changes
+from gitmesh.app.status.rollback_advice import all_entries
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli.main import cli
@@ -18,7 +23,7 @@ from gitmesh.core.model.mesh import Json
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.small_mesh import commit
-from tests.world import DATABASE, World, git
+from tests.world import DATABASE, DAY, World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 GITEA, MODULE = "assignments/athens/gitea.yaml", "modules/gitea/module.yaml"
@@ -63,6 +68,16 @@ def roll_back(world: World, arguments: str = "gitea", code: int = 0) -> Json:
     assert done.exit_code == code, (done.output, done.exception)
     assert code == 0 or git(world.mesh, "diff") == before
     return validated_json("edited", done)
+
+
+def advice(world: World, name: str) -> str:
+    """Return the command that a refused rollback suggests."""
+    return roll_back(world, f"{name} --yes", code=3)["error"]["command"]
+
+
+def listed_commits(world: World, name: str) -> list[str]:
+    done = gitmesh("history", name, "--repo", world.mesh, "--format=json")
+    return [each["commit"] for each in validated_json("history", done)["history"]]
 
 
 def changed_since(world: World, revision: str) -> list[str]:
@@ -228,14 +243,178 @@ def test_a_configuration_from_before_a_node_was_renamed(world: World) -> None:
     [("stop gitea", 0), (f"rotate {DATABASE}", 1), ("set gitea@athens env.KEY --secret", 1)],
 )
 def test_stops_and_secrets_stay(world: World, later: str, warnings: int) -> None:
-    deploy(world, "set gitea@athens env.KEY --secret", secret="the-first-value")
+    good = deploy(world, "set gitea@athens env.KEY --secret", secret="the-first-value")
     deploy(world, "set gitea@athens env.A 1")
     deploy(world, later, secret="the-second-value")
-    assert len(roll_back(world, "gitea --yes")["rollback"]["warnings"]) == warnings
+    target = ""
+    if later.startswith("set"):
+        (target,) = re.findall(r"--to \w+", roll_back(world, "gitea --yes", code=3)["error"]["message"])
+        assert good.startswith(target.split()[1])
+    assert len(roll_back(world, f"gitea --yes {target}")["rollback"]["warnings"]) == warnings
     assignment = open_mesh(world.mesh).mesh.assignments["gitea@athens"]
     assert "env.A" not in assignment.values
     assert assignment.stopped == later.startswith("stop")
     assert changed_since(world, "HEAD") == [GITEA]
+
+
+SETTINGS = {
+    "title": "other",
+    "web.name": "other.example.org",
+    "web.aliases": "alias.example.org",
+    "web.redirects": "old.example.org",
+    "web.allow": "192.0.2.0/24",
+    "web.path": "/shop",
+    "web.sticky": "true",
+    "database.connections": "77",
+    "env.A": "2",
+    "worker.env.A": "2",
+    "limits.memory": "300M",
+    "limits.cpus": "2",
+    "limits.nofile": "4096",
+    "connects": "node:athens:22",
+    "outbound": "none",
+    "replicas": "sparta,delphi",
+    "lead-only": "worker",
+    "env.NEW --secret": "",
+}
+SHOP_MODULE = f"""\
+module: shop
+requires:
+  title: {{operator: {{type: string}}}}
+  http: {{host: port, listens: 8000}}
+  web: {{module: route, upstream: '${{http:address}}'}}
+  database: {{module: postgres-database}}
+containers:
+  web:
+    image: localhost/shop:1@sha256:{"1" * 64}
+    publish: [http]
+    update: start-first
+    health: {{http: {{port: http, path: /health}}}}
+    env: {{TITLE: '${{title:value}}'}}
+  worker: {{image: 'localhost/shop:1@sha256:{"1" * 64}'}}
+"""
+
+
+@pytest.mark.rule("G6")
+def test_every_key_of_set_is_listed_and_undone(world: World) -> None:
+    world.write("modules/shop/module.yaml", SHOP_MODULE)
+    world.write("assignments/athens/shop.yaml", "values: {title: a, web.name: shop.example.org}\n")
+    deploy(world)
+    deploy(world, "set shop env.GOOD=1 replicas=sparta")
+    before = open_mesh(world.mesh).mesh.assignments["shop@athens"]
+    for key, value in SETTINGS.items():
+        changed = deploy(world, f"set shop {key}={value}".rstrip("="), secret="a-long-value")
+        assert listed_commits(world, "shop")[0] == changed, key
+        deploy_rollback(world, "shop")
+        assert open_mesh(world.mesh).mesh.assignments["shop@athens"] == before, key
+
+
+def test_a_new_replica_is_undone_instead_of_an_older_change(world: World) -> None:
+    module = SHOP_MODULE.replace("  database: {module: postgres-database}\n", "")
+    world.write("modules/shop/module.yaml", module)
+    world.write("assignments/athens/shop.yaml", "values: {title: a, web.name: shop.example.org}\n")
+    deploy(world, "set shop replicas=sparta")
+    good = deploy(world, "set shop title=good")
+    deploy(world, "set shop replicas+=delphi")
+    roll_back(world, "shop")
+    assert not changed_since(world, good)
+
+
+def test_replicas_stay_if_the_earlier_node_is_gone(world: World) -> None:
+    world.write("modules/shop/module.yaml", SHOP_MODULE)
+    world.write("assignments/athens/shop.yaml", "values: {title: a, web.name: shop.example.org}\n")
+    first = deploy(world, "set shop replicas=sparta")
+    deploy(world, "set shop env.A=1")
+    deploy(world, "node rename sparta thebes")
+    roll_back(world, "shop --yes", code=3)
+    roll_back(world, f"shop --to {first} --yes")
+    restored = open_mesh(world.mesh).mesh.assignments["shop@athens"]
+    assert restored.replicas == ("thebes",) and "env.A" not in restored.values
+
+
+@pytest.mark.parametrize("is_deployed", [True, False])
+def test_a_replaced_secret_is_not_skipped(world: World, is_deployed: bool) -> None:
+    deploy(world, "set gitea env.KEY --secret", secret="the-first-value")
+    for words in ("env.KEY --secret", "env.A=1"):
+        command = ["set", "gitea", *words.split(), f"--repo={world.mesh}"]
+        assert CliRunner().invoke(cli, command, input="the-second-value").exit_code == 0
+    deploy(world) if is_deployed else world.commit_push()
+    command = advice(world, "gitea").removeprefix("gitmesh ").removesuffix("--sync")
+    deploy(world, command, secret="the-first-value")
+    assert command.startswith("hand ") and changed_since(world, "HEAD~")[0].startswith("handed/")
+
+
+def test_a_named_commit_that_differs_only_in_a_secret_names_the_command(world: World) -> None:
+    deploy(world, "set gitea env.KEY --secret", secret="the-first-value")
+    first = git(world.mesh, "rev-parse", "HEAD")
+    deploy(world, "set gitea env.KEY --secret", secret="the-second-value")
+    done = CliRunner().invoke(cli, ["rollback", "gitea", "--to", first, f"--repo={world.mesh}"])
+    assert done.exit_code == 0 and "gitmesh hand" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "command"),
+    [("restore", {"point": "4f2a9c1e", "request": 1}, "gitmesh restore"), ("environment", "staging", "")],
+)
+def test_a_key_that_stays_is_not_skipped(world: World, key: str, value: Json, command: str) -> None:
+    deploy(world, "set web@athens env.A=1")
+    world.edit("assignments/athens/web.yaml", [key], value)
+    world.commit_push()
+    assert (advice(world, "web@athens") or "").startswith(command)
+
+
+def test_another_declaration_of_the_same_commit_is_no_change(world: World) -> None:
+    good = git(world.mesh, "rev-parse", "HEAD")
+    deploy(world, "set gitea env.A=1")
+    deploy(world, "set postgres env.A=1")
+    world.deploy(world.pass_time(60 * DAY))
+    checkout = open_mesh(world.mesh).fetched()
+    (number, commit), (_, previous), *_ = approved_commits(checkout).items()
+    assert commit == previous
+    entries = list(all_entries(checkout))
+    redeclared = replace(entries[0], service="gitea@athens", approval=number, commit=commit)
+    assert plan_rollback(checkout, "gitea", None, None, [redeclared, *entries]).commit == good
+
+
+def test_a_providers_value_goes_back_with_the_provider(world: World) -> None:
+    good = deploy(world, "set gitea env.A=1")
+    replace_text(world.mesh / "modules/postgres/module.yaml", "'${sql:host}'", "db.example.org")
+    deploy(world)
+    deploy(world, advice(world, "gitea").removeprefix("gitmesh ").replace("--sync", "--yes"))
+    assert not changed_since(world, good)
+
+
+def test_a_target_from_before_a_providers_value_has_a_warning(world: World) -> None:
+    good = deploy(world, "set gitea env.A=1")
+    replace_text(world.mesh / "modules/postgres/module.yaml", "'${sql:host}'", "db.example.org")
+    deploy(world, "set gitea env.A=2")
+    (warning,) = roll_back(world, f"gitea --to {good} --yes")["rollback"]["warnings"]
+    assert f"gitmesh rollback postgres@sparta --to {good[:7]}" in warning
+
+
+def test_a_change_that_no_rollback_restores_is_not_skipped(world: World) -> None:
+    deploy(world, "set postgres env.A=1")
+    world.edit("nodes/sparta.yaml", ["address"], "127.0.0.99")
+    deploy(world)
+    assert "nodes/sparta.yaml" in git(world.mesh, *advice(world, "postgres").split()[1:])
+
+
+@pytest.mark.parametrize(
+    "command", ["move postgres delphi", "move caddy sparta", "place postgres sql 6543", ""]
+)
+def test_a_providers_new_address_is_no_change_of_its_consumers(world: World, command: str) -> None:
+    changed = deploy(world, "set gitea env.A=1")
+    if not command:
+        world.edit("nodes/sparta.yaml", ["address"], "127.0.0.99")
+    deploy(world, *filter(None, [command]))
+    assert listed_commits(world, "gitea")[0] == changed
+    roll_back(world)
+    assert "env.A" not in open_mesh(world.mesh).mesh.assignments["gitea@athens"].values
+
+
+def test_an_edit_beside_a_providers_move_is_listed(world: World) -> None:
+    changed = deploy(world, "move postgres delphi", "set gitea env.A=1")
+    assert listed_commits(world, "gitea")[0] == changed
 
 
 def test_undeployed_edits_are_undone_only_once_committed(world: World) -> None:
@@ -271,10 +450,12 @@ def test_a_changed_default_provider_is_not_skipped(world: World) -> None:
 
 
 def test_a_default_provider_that_stays_is_named(world: World) -> None:
+    first = git(world.mesh, "rev-parse", "HEAD")
     add_second_edge(world)
     deploy(world, "set gitea env.A=1")
     deploy(world, "choose route caddy@sparta")
-    (warning,) = roll_back(world, "gitea --yes")["rollback"]["warnings"]
+    assert advice(world, "gitea").startswith("gitmesh choose route")
+    (warning,) = roll_back(world, f"gitea --to {first} --yes")["rollback"]["warnings"]
     assert "gitmesh choose route" in warning
 
 
