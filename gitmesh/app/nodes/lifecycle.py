@@ -28,6 +28,7 @@ from gitmesh.app.nodes.this_machine import needs_root_error
 from gitmesh.app.remote.access import HERE, local_assignment, node_errors
 from gitmesh.app.remote.shell_steps import StepCallback
 from gitmesh.app.remote.waker import START_NEW_PULL
+from gitmesh.app.times import DAY, read_time
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import remember_host
@@ -148,14 +149,18 @@ def resume_this_node(root: Path) -> bool:
         return resume_here(files)
 
 
+def settle_pause_end(until: str) -> str:
+    """Return `until` in the UTC form of a node's file, or unchanged if it is no time."""
+    if (typed := read_time(until, time.time())) is None:
+        return until
+    return f"{typed.start:%F}" if typed.seconds == DAY else f"{typed.start:%FT%TZ}"
+
+
 def parse_pause_end(until: str) -> int:
     """Return `until` as a Unix time. Raise UsageError if it is invalid or in the past."""
-    try:
-        ends = parse_time(until)
-    except ValueError:
-        raise UsageError(
-            "--until takes a date or a UTC time, such as 2027-01-31 or 2027-01-31T18:00:00Z"
-        ) from None
+    if (typed := read_time(until, time.time())) is None:
+        raise UsageError("--until takes a date or a UTC time, such as 2027-01-31 or 2027-01-31T18:00:00Z")
+    ends = typed.first_second
     if ends <= time.time():
         raise UsageError(f"{until} is in the past")
     return ends

@@ -5,18 +5,18 @@ from __future__ import annotations
 import math
 import re
 import subprocess
+import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
-from datetime import datetime
+from contextlib import contextmanager
 
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.times import DAY, read_time
 from gitmesh.text.safe import safe
 
 DEFAULT_COUNT = 100
 _DURATION = re.compile(r"(\d+ ?[a-z]+ ?)+")
-_ISO_TIME = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:")
 _UNIX_TIME = re.compile(r"UNIX seconds: @([\d.]+)")
 
 
@@ -74,10 +74,11 @@ def missing_journal_errors() -> Iterator[None]:
 
 def _absolute_or_past(text: str | None) -> str | None:
     """Return a time in journalctl's syntax, in which a duration before now needs a sign."""
-    if text and _ISO_TIME.match(text):  # systemd 252 reads neither the `T` nor an offset
-        with suppress(ValueError):
-            time = datetime.fromisoformat(text)
-            return f"@{time.timestamp():.6f}" if time.tzinfo else str(time)
+    typed = read_time(text or "", time.time())
+    if typed and typed.has_zone:  # systemd 252 reads neither a `T` nor an offset
+        return f"@{typed.start.timestamp():.6f}"
+    if typed and typed.has_date and typed.seconds != DAY:  # in the node's zone, like its log entries
+        return str(typed.start.replace(tzinfo=None))
     return f"-{text}" if text and _DURATION.fullmatch(text) and not text.endswith("ago") else text
 
 

@@ -30,6 +30,7 @@ from gitmesh.app.nodes.lifecycle import (
     resume_service,
     resume_this_node,
     revoke_node,
+    settle_pause_end,
     upgrade_node,
     withdraw_pending_vault,
 )
@@ -393,6 +394,7 @@ def pause(
 
     The pause ends at --until, or when you run `gitmesh node resume`.
     """
+    until = settle_pause_end(until)
     if name is not None and names_service(name, root, repo):
         change_options().refuse_immediate("a service is paused")
         ends = parse_pause_end(until)
