@@ -65,13 +65,15 @@ def write(path: Path, content: bytes, mode: int = 0o644, owner: Owner | None = N
         return _create_atomically(directory, path.name, content, mode=mode, owner=owner, full_path=str(path))
 
 
-def write_stream(path: Path, chunks: Iterable[bytes]) -> None:
-    """Write a private file of any size durably, replacing any link at `path`. This is not atomic."""
+def write_stream(path: Path, chunks: Iterable[bytes], *, durable: bool = True) -> None:
+    """Write a private file of any size, replacing any link at `path`. This is not atomic."""
     remove(path)
     with _errors_with_path(path), _open_directory(path.parent) as directory:
         with os.fdopen(_create_file(directory, path.name, str(path)), "wb") as file:
             fault("write", str(path))
             file.writelines(chunks)
+            if not durable:
+                return
             file.flush()
             fault("fsync", str(path))
             os.fsync(file.fileno())

@@ -107,11 +107,15 @@ def with_declared_backups(status: MeshStatus, declarations: Iterable[Declaration
 def data_at_risk(status: MeshStatus) -> list[DataAtRisk]:
     """Return how much each backed-up requirement can lose, according to the nodes' reports."""
     sets, found = backups_of(status).sets, []
+    silences = {each.node: each.age or 0 for each in status.nodes if each.silent}
     for declared, server in _declared_data(status.declared_backups):
         if (saved := sets.get(declared.assignment)) is None:
             continue
         choices = [
-            (_loss_with_log(status.logs.get(server), status.now), Protection.CONTINUOUS),
+            (
+                _loss_with_log(status.logs.get(server), status.now, silences.get(node_of(server), 0)),
+                Protection.CONTINUOUS,
+            ),
             (_loss_with_points(saved, declared.seconds, status.now), Protection.POINTS),
         ]
         known = [(seconds, how) for seconds, how in choices if seconds is not None]
@@ -161,13 +165,17 @@ def _loss_with_points(saved: BackupStatus, interval: int | None, now: int) -> in
     return max(interval or 0, max(saved.due, now) - saved.points[-1].time)
 
 
-def _loss_with_log(log: LogStatus | None, now: int) -> int | None:
-    """Return None unless the server's node reports a restorable span."""
+def _loss_with_log(log: LogStatus | None, now: int, silence: int) -> int | None:
+    """Return None unless the server's node reports a restorable span.
+
+    A node that has been silent for `silence` seconds may still take writes, without a way to save them.
+    """
     if log is None or not log.spans or log.state is LogState.UNCOVERED:
         return None
     awaits_base = bool(log.message)
-    if log.state is LogState.SAVING or (log.state is LogState.STOPPED and not awaits_base):
-        return _UPLOAD_SECONDS
+    is_current = log.state is LogState.SAVING and not log.unsaved_since
+    if is_current or (log.state is LogState.STOPPED and not awaits_base):
+        return _UPLOAD_SECONDS + silence
     saved_until = log.spans[-1].end or log.unsaved_since
     return max(_UPLOAD_SECONDS, now - saved_until) if saved_until else None
 

@@ -14,7 +14,7 @@ from gitmesh.core.model.backup import DAY, BackupReport, BackupStatus, Point
 from gitmesh.core.model.declaration_outline import DeclarationOutline
 from gitmesh.core.model.wal import LogSpan, LogState, LogStatus
 from gitmesh.host.pull.reporting.metrics import _backup_metrics
-from gitmesh.report.status.backups import backup_summary, log_lines, loss_table, set_table
+from gitmesh.report.status.backups import backup_summary, describe_loss, log_lines, loss_table, set_table
 from gitmesh.report.status.mesh import _backups_json
 from gitmesh.text.wording import in_utc
 
@@ -45,6 +45,7 @@ def losses(status):
     ("log", "expected", "waits"),
     [
         (SAVING, (Protection.CONTINUOUS, 60), False),
+        (replace(SAVING, unsaved_since=NOW - 150), (Protection.CONTINUOUS, 150), False),
         (None, (Protection.POINTS, DAY), True),
         (LogStatus(state=LogState.STARTING), (Protection.POINTS, DAY), True),
         (LogStatus(state=LogState.FAILING, spans=(ENDED,)), (Protection.CONTINUOUS, 600), True),
@@ -64,6 +65,19 @@ def test_database_is_protected_only_by_a_reported_log(log, expected, waits):
     assert [each.kind for each in gaps] == [GapKind.NO_BASE] * waits
 
 
+def test_a_silent_node_can_lose_everything_since_its_report():
+    status = status_with(SAVING)
+    status = replace(status, nodes=[status.nodes[0], replace(status.nodes[1], age=DAY // 2)])
+    assert losses(status)["database"] == (Protection.CONTINUOUS, DAY // 2 + 60)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "shown"), [(60, "1 min"), (119, "2 min"), (7000, "2 h"), (DAY, "1 d"), (DAY + 1, "25 h")]
+)
+def test_a_loss_is_never_rounded_down(seconds, shown):
+    assert describe_loss(replace(data_at_risk(status_with(SAVING))[0], seconds=seconds)).endswith(f" {shown}")
+
+
 def test_late_and_missing_points_raise_the_loss():
     late = BackupStatus(points=(Point(generation=1, time=NOW - 3 * DAY, id="a"),), due=NOW - 2 * DAY)
     assert losses(status_with(SAVING, late))["files"] == (Protection.POINTS, 3 * DAY)
@@ -80,6 +94,13 @@ def test_healthy_status_gains_two_lines():
     status = status_with(SAVING)
     assert len(list(loss_table(data_at_risk(status)))) == 2
     assert len(list(backup_summary(status))) == 3
+
+
+def test_late_uploads_of_a_lost_node_end_where_its_successor_begins():
+    spans = (LogSpan(start=NOW - DAY, end=NOW - 60), LogSpan(generation=2, start=NOW - 600))
+    status = status_with(replace(SAVING, spans=spans))
+    (saved,) = log_lines(status, status.logs)
+    assert in_utc(NOW - 659) in saved and in_utc(NOW - 119) not in saved
 
 
 def test_status_shows_gaps_and_unlogged_tables():

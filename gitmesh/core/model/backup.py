@@ -339,6 +339,10 @@ def borrowed_password_id(receiver: str, identity: str, generation: int) -> str:
     return f"{receiver}.{_BORROWED_PREFIX}{generation}-{identity.replace('_', '-')}"
 
 
+def is_backup_password(secret: str) -> bool:
+    return secret.partition(".")[2].startswith((PASSWORD_PREFIX, "mesh-dump-"))
+
+
 def is_borrowed_password(secret: str) -> bool:
     return secret.partition(".")[2].startswith(_BORROWED_PREFIX)
 

@@ -8,6 +8,8 @@ Each generation of a server has a second repository (`log_identity`) with two ki
   suffix `PARTIAL`, may be in any folder, and must be padded with zeros. Each snapshot repeats the segments of
   the previous one until the *batch* is full, and names the last snapshot of each earlier batch. Where batches
   overlap, the later one counts.
+- From format 0.7.0, the incomplete segment may instead be a folder with the suffix `PIECES`, whose files are
+  joined in the order of their names.
 
 Positions are byte offsets in the log (LSNs), and times are Unix seconds.
 """
@@ -30,6 +32,7 @@ SLOT_LIMIT = "max_slot_wal_keep_size"
 BASE_FILE = "base.tar"
 BASE_TAG = "base"
 PARTIAL = ".partial"
+PIECES = ".pieces"
 UNSAVED_SECONDS = 300
 """How long writes may stay unsaved before that is a failure."""
 
@@ -92,6 +95,8 @@ class LogSnapshot(Struct, frozen=True, kw_only=True):
     """Whether this is the last snapshot of its batch."""
     unlogged: tuple[str, ...] = ()
     """As in `LogStatus`. A recovery may have no report."""
+    later_images: tuple[str, ...] = ()
+    """The images that the server was given after its base, oldest first."""
 
     @property
     def next_start(self) -> int:
@@ -109,10 +114,11 @@ class LogSnapshot(Struct, frozen=True, kw_only=True):
         Full IDs have tags of their own. 0.6.0 would prune the snapshots that they name if the JSON had them.
         """
         base, earlier = replace(self.base, id=short_id(self.base.id)), tuple(map(short_id, self.earlier))
-        document = codec.encode(replace(self, id="", base=base, earlier=earlier))
+        document = codec.encode(replace(self, id="", base=base, earlier=earlier, later_images=()))
         # restic splits tags at commas and quotes.
         text = quote(json.dumps(document, separators=(",", ":")), safe="{}[]:/@")
         tags = [f"log={text}", f"base={self.base.id}", *(f"earlier={each}" for each in self.earlier)]
+        tags += (f"image={each}" for each in self.later_images)
         return [f"--tag={each}" for each in tags]
 
     @classmethod
@@ -125,7 +131,8 @@ class LogSnapshot(Struct, frozen=True, kw_only=True):
         except (ValueError, codec.DecodeError):
             return None
         earlier = tuple(tag_values(tags, "earlier")) or found.earlier
-        return replace(found, id=id_, base=replace(found.base, id=base_id), earlier=earlier)
+        base, images = replace(found.base, id=base_id), tuple(tag_values(tags, "image"))
+        return replace(found, id=id_, base=base, earlier=earlier, later_images=images)
 
 
 class LogSpan(Struct, frozen=True, kw_only=True):
@@ -156,7 +163,7 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     spans: tuple[LogSpan, ...] = ()
     """Oldest first. The times between them are gaps."""
     unsaved_since: int = 0
-    """Set only while starting or failing."""
+    """Set while starting or failing. While saving, it is the last saved second if an upload is late."""
     cause: str = ""
     """A `BackupCause`, while failing."""
     message: str = ""
@@ -214,6 +221,12 @@ def select_history(snapshots: Iterable[LogSnapshot], at: int | None = None) -> L
         return max(snapshots, key=lambda each: each.sequence, default=None)
     covering = (each for each in snapshots if each.base.time <= at <= each.time)
     return min(covering, key=lambda each: (-each.base.time, each.sequence), default=None)
+
+
+def replay_images(snapshots: Iterable[LogSnapshot], base: LogBase) -> list[str]:
+    """Return the images that may have written the log of `base`: its own, and then the newest first."""
+    histories = (each for each in longest_histories(snapshots) if each.base.id == base.id)
+    return [base.image, *(image for each in histories for image in reversed(each.later_images))]
 
 
 def needed_snapshots(snapshots: Iterable[LogSnapshot], since: int) -> set[str]:

@@ -14,7 +14,7 @@ from gitmesh import fsops
 from gitmesh.core.data.copy_commands import DatabaseServer
 from gitmesh.core.model.backup import borrowed_password_id
 from gitmesh.core.model.transfer import LogSelection, Part, TransferPhase
-from gitmesh.core.model.wal import LogSnapshot, log_identity, select_history
+from gitmesh.core.model.wal import LogSnapshot, log_identity, replay_images, select_history
 from gitmesh.host.backup.job import node_storage
 from gitmesh.host.backup.locks import held_locks
 from gitmesh.host.backup.replay import ReplayError, replayed_server
@@ -83,18 +83,26 @@ class LogSource(Struct, frozen=True):
             yield
 
     def _replay(self) -> None:
-        context, second = self.context, self.log.second
-        _await_prune(context.root, self.log.server)
+        """Try each image of the history, because a later one may have brought an extension."""
+        _await_prune(self.context.root, self.log.server)
         with self._explained():
             repository = self._repository()
             history = self._select(repository)
-            self.fetch_image(history.base.image)
-            folder = context.scratch.absolute() / "server"
-            with replayed_server(repository, history, second, folder, context.doing) as server:
-                for scratch, part in self._other_parts():
-                    with suppress(TransferError):  # its own transfer meets the error again, and reports it
-                        self._dump(server, part, scratch)
-                self._dump(server, context.part, context.scratch)
+            *images, last = replay_images(list_logs(repository), history.base)
+            for image in images:
+                with suppress(RestoreError, ReplayError):
+                    return self._replay_with(image, repository, history)
+            return self._replay_with(last, repository, history)
+
+    def _replay_with(self, image: str, repository: Repository, history: LogSnapshot) -> None:
+        context, history = self.context, replace(history, base=replace(history.base, image=image))
+        self.fetch_image(image)
+        folder = context.scratch.absolute() / "server"
+        with replayed_server(repository, history, self.log.second, folder, context.doing) as server:
+            for scratch, part in self._other_parts():
+                with suppress(TransferError):  # its own transfer meets the error again, and reports it
+                    self._dump(server, part, scratch)
+            self._dump(server, context.part, context.scratch)
 
     def _other_parts(self) -> Iterator[tuple[Path, Part]]:
         """Yield the scratch space of each other database that awaits this replay, as after a lost node."""
@@ -115,7 +123,7 @@ class LogSource(Struct, frozen=True):
         database = replace(target, server=server, name=_saved_name(part.source.log, target))
         self.context.doing(f"dumping {database.name} from the replayed server")
         if postgres.database_size(database) is None:
-            raise RehearsalError(f"{self.log.server} had no database {database.name} at that time")
+            raise RestoreError(f"it had no database {database.name} at that time")
         unfinished = scratch / f"{_RESULT}.partial"
         fsops.make_directory(unfinished, 0o700)
         postgres.export_dump(database, unfinished / DUMP, final=True)

@@ -24,6 +24,7 @@ from gitmesh.core.model.wal import BASE_FILE, PARTIAL, LogBase, LogSnapshot, for
 from gitmesh.host.backup.dumps import helper_container, remove_helper_containers, spare_bytes
 from gitmesh.host.backup.points import walk
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
+from gitmesh.host.backup.wal_pieces import join_pieces
 from gitmesh.host.data.drivers.database import (
     RestoreError,
     container_process,
@@ -141,6 +142,7 @@ def _download_log(
         activity = f"downloading part {number} of {len(history.batches)} of the log"
         doing(activity)
         repository.with_progress(partial(_repeat, doing, activity)).restore(batch, download)
+        join_pieces(download)
         files = [Path(each.path) for each in walk([download]) if each.is_file(follow_symlinks=False)]
         for file in sorted(files, key=lambda each: each.suffix != PARTIAL):  # a complete one counts
             if _SEGMENT.fullmatch(name := file.name.removesuffix(PARTIAL)):

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from gitmesh import fsops
 from gitmesh.core.model.wal import (
     PARTIAL,
+    PIECES,
     LogBase,
     LogSnapshot,
     restorable_spans,
@@ -28,9 +29,9 @@ from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.backup import wal_server
 from gitmesh.host.backup.job import cause_of
 from gitmesh.host.backup.restic import BackupCause, BackupError
+from gitmesh.host.backup.wal_pieces import is_worth_splitting, write_pieces
 from gitmesh.host.backup.wal_server import LogPosition, NotCoveredError
 from gitmesh.host.backup.wal_state import (
-    TARGET_FILE,
     LogTarget,
     last_check,
     load_progress,
@@ -44,13 +45,14 @@ from gitmesh.host.backup.wal_store import expire_logs, list_logs, list_whole_log
 from gitmesh.host.fill.redact import redact_lines
 from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.host.node.home import BACKUPS
-from gitmesh.host.node.log_idle import IDLE_FILE, file_stamps, idle_record
+from gitmesh.host.node.log_idle import IDLE_FILE, TARGET_FILE, file_stamps, idle_record
 from gitmesh.trust.secret import Secret
 
 UPLOAD_SECONDS = 60
 _BATCH_SEGMENTS = 16
 _MISSED_SECONDS = 100
 """After this long without a check, the machine may have been reset to an older state of its memory."""
+OTHER_CLUSTER = "the server has another data directory"
 _UNLOGGED_SECONDS = 3600
 _SETTLED_SECONDS = 2
 """The age from which a file's change time is sure to differ after another write."""
@@ -231,7 +233,7 @@ class Uploader:
         """Return why the server's log does not continue `last`, or an empty string."""
         base = last.base
         if position.system != base.system or position.timeline not in (0, base.timeline):
-            return "the server has another data directory"
+            return OTHER_CLUSTER
         if self._batch_bytes == 0:
             return "the server discarded unsaved log, or lost its replication slot"
         if position.end >= last.end:
@@ -260,6 +262,11 @@ class Uploader:
         if abandoned:
             progress.broken, progress.broken_by = int(time.time()), progress.error
 
+    def _later_images(self, base: LogBase) -> tuple[str, ...]:
+        last = self.progress.last
+        known = last.later_images if last and last.base.id == base.id else ()
+        return known if self.target.image in ("", base.image, *known) else (*known, self.target.image)
+
     def _save(
         self, position: LogPosition, base: LogBase, start: int, earlier: tuple[str, ...], parent: str | None
     ) -> None:
@@ -278,6 +285,7 @@ class Uploader:
             digest=wal_server.segment_digest(position, base, end),
             is_full=bool(self._batch_bytes and end - start >= self._batch_bytes),
             unlogged=progress.unlogged,
+            later_images=self._later_images(base),
         )
         progress.listed_for = ""  # a killed process may leave a snapshot that it has not recorded
         self._note_unsaved()
@@ -314,8 +322,10 @@ class Uploader:
         names = [base.segment_name(each) for each in complete]
         try:
             if end % base.segment_size:
-                partial = folder / (base.segment_name(end) + PARTIAL)
-                fsops.write_stream(partial, wal_server.segment_head(position, base, end))
+                splits = self.target.may_split and is_worth_splitting(snapshot, self.progress.last)
+                partial = folder / (base.segment_name(end) + (PIECES if splits else PARTIAL))
+                write = write_pieces if splits else fsops.write_stream
+                write(partial, wal_server.segment_head(position, base, end))
                 names.append(str(partial))
             fsops.write(folder / "files", "\n".join(names).encode())
             yield folder / "files"

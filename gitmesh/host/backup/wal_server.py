@@ -132,6 +132,13 @@ def _host_path(target: LogTarget, directory: PurePosixPath) -> Path:
     return Path(target.mounts[mount]).resolve() / directory.relative_to(mount)
 
 
+def holds_other_cluster(cluster: Path, system: str) -> bool:
+    """Return whether the directory now has another cluster than `system`, as after a major upgrade."""
+    with suppress(OSError, struct.error), RootDir(cluster) as files:
+        return str(_CONTROL.unpack_from(files.read("global/pg_control"))[0]) != system
+    return False
+
+
 def stopped_position(cluster: Path) -> LogPosition | None:
     """Return the position of a server that has shut down cleanly, or else None."""
     try:

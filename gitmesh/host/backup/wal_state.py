@@ -22,11 +22,10 @@ from gitmesh.host.backup.restic import Repository
 from gitmesh.host.backup.wal_store import log_repository
 from gitmesh.host.node.home import BACKUP_CACHE
 from gitmesh.host.node.installation import read_own_key
-from gitmesh.host.node.log_idle import IDLE_FILE, LOG_TARGETS
+from gitmesh.host.node.log_idle import IDLE_FILE, LOG_PROGRESS, LOG_TARGETS, TARGET_FILE
 from gitmesh.trust.keys import InvalidKeyError, SealingKey
 from gitmesh.trust.secret import Secret
 
-TARGET_FILE = "target"
 _WAIT_FILE = "waiting"
 
 
@@ -46,6 +45,8 @@ class LogTarget(Struct, frozen=True, kw_only=True):
     """Empty on a node without containers, whose server has the host's paths."""
     mounts: Mapping[str, str] = field(default_factory=dict)
     """The host directory at each path in the container."""
+    may_split: bool = False
+    """Whether every node can replay a segment in pieces."""
     is_ending: bool = False
     """Whether the next upload is the last, because the server is gone or no longer covered."""
 
@@ -100,7 +101,7 @@ def uploaded_servers(root: RootDir) -> list[str]:
 
 
 def progress_folder(identity: str) -> str:
-    return f"{BACKUP_CACHE}/log/{identity}"
+    return f"{LOG_PROGRESS}/{identity}"
 
 
 def load_target(root: RootDir, identity: str) -> LogTarget | None:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from itertools import pairwise
+
+from msgspec.structs import replace
 
 from gitmesh.assess.backups import (
     DataAtRisk,
@@ -21,6 +25,7 @@ from gitmesh.core.model.wal import LogSpan, LogState, LogStatus
 from gitmesh.report.screen import PIPE, Screen
 from gitmesh.text.wording import in_utc, join_with_and
 
+_LOSS_UNITS = ((86400, "d"), (3600, "h"), (60, "min"))
 _RECENT_SPANS = 3
 
 
@@ -67,7 +72,10 @@ def describe_loss(data: DataAtRisk) -> str:
         return "everything"
     if data.seconds is None:
         return "the writes since the last restore point"
-    amount = format_age(max(60, data.seconds))
+    # Round up, and to a smaller unit if that would add much.
+    seconds = max(60, data.seconds)
+    size, unit = next(each for each in _LOSS_UNITS if each[0] == 60 or -seconds % each[0] <= seconds / 4)
+    amount = f"{math.ceil(seconds / size)} {unit}"
     return f"about {amount}" if data.protection is Protection.CONTINUOUS else f"up to {amount}"
 
 
@@ -114,11 +122,15 @@ def _describe_log(log: LogStatus, open_end: str, now: int, most: int | None) -> 
         yield f"starting{why}; new writes are not restorable until its base is saved"
     elif log.state is LogState.FAILING:
         yield f"failing, with unsaved writes since {in_utc(log.unsaved_since)}"
+    elif log.unsaved_since:
+        yield "an upload has failed or is overdue"
     if not log.spans:
         return
-    if log.state is not LogState.SAVING:
+    if log.state is not LogState.SAVING or log.unsaved_since:
         open_end = in_utc(log.unsaved_since) if log.unsaved_since else "its last write"
-    shown = log.spans[-most:] if most else log.spans
+    # A lost node that was only cut off may upload again, but a restore prefers its successor's log.
+    earlier = [replace(old, end=min(old.end or new.start, new.start)) for old, new in pairwise(log.spans)]
+    shown = [*earlier, log.spans[-1]][-(most or len(log.spans)) :]
     spans = ", then a gap, then ".join(_describe_span(each, open_end) for each in shown)
     yield f"restorable {spans}"
     if len(shown) < len(log.spans):

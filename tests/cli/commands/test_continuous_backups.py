@@ -65,7 +65,10 @@ def test_a_mistaken_restore_names_the_command_that_was_meant(world):
     backup(world, "enable", URL, "--wait=0", "--continuous=3d")
     deploy(world)
     assert "--at '2027-01-31 18:04'" in gitmesh(world, "restore", APP, "--at", "2027-01-31", "18:04").stderr
-    assert f"gitmesh restore {APP}" in gitmesh(world, "restore", SERVER, "--at=2027-01-31 18:04").stderr
+    assert "--at '9 min ago'" in gitmesh(world, "restore", APP, "--at", "9", "min", "ago").stderr
+    assert gitmesh(world, "restore", APP, "-", "another.sql").exit_code == 2
+    of_server = gitmesh(world, "restore", SERVER, "--at=2027-01-01 18:04:30Z")
+    assert f"gitmesh restore {APP} --at 2027-01-01T18:04:30+00:00" in of_server.stderr
 
 
 def test_a_declaration_alone_proves_no_protection(world):

@@ -18,7 +18,7 @@ from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.backup.restic import Repository
 from gitmesh.host.backup.state import BackupTask
 from gitmesh.host.backup.wal_server import release_all_slots
-from gitmesh.host.backup.wal_state import uploaded_servers
+from gitmesh.host.backup.wal_state import load_target, uploaded_servers
 from gitmesh.host.node.data_lock import FENCES
 from gitmesh.host.pull.backups import log_uploaders
 from gitmesh.host.pull.backups.log_backup import LogBackup
@@ -104,6 +104,16 @@ def site(tmp_path, monkeypatch):
         yield site
 
 
+@pytest.mark.parametrize(("release", "may_split"), [("0.6.0", False), ("0.7.0", True)])
+def test_segments_are_split_only_in_a_format_whose_nodes_can_join_them(site, release, may_split):
+    site.world.edit("mesh.yaml", ["gitmesh"], release)
+    site.change()
+    site.world.edit("mesh.yaml", ["backup", "continuous"], "8d")  # a format applies from the next deployment
+    site.change()
+    with RootDir(site.world.root("athens")) as root:
+        assert [load_target(root, each).may_split for each in uploaded_servers(root)] == [may_split]
+
+
 def test_the_report_changes_only_with_the_state_and_disabling_leaves_nothing(site, monkeypatch):
     saving, reasons = site.pull()
     assert (saving.state, [each.end for each in saving.spans], reasons) == (LogState.SAVING, [None], set())
@@ -118,7 +128,8 @@ def test_the_report_changes_only_with_the_state_and_disabling_leaves_nothing(sit
     away = site.storage.rename(site.storage.with_name("away"))
     site.storage.write_text("not a folder")
     site.sql("INSERT INTO orders VALUES (2)")
-    assert site.pull() == (saving, set())
+    late, reasons = site.pull()
+    assert (late.state, reasons) == (LogState.SAVING, set()) and late.unsaved_since
     failing, reasons = site.pull(UNSAVED_SECONDS + 120)
     assert (failing.state, reasons) == (LogState.FAILING, {Reason.BACKUP_FAILED})
     assert failing.unsaved_since and failing.spans[0].end

@@ -8,20 +8,30 @@ from unittest.mock import Mock
 
 import pytest
 
+from gitmesh.core.model.backup import BackupStatus
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.wal import UNSAVED_SECONDS, LogState, log_identity
+from gitmesh.core.model.wal import UNSAVED_SECONDS, LogSpan, LogState, log_identity
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup import log_source, replay, wal, wal_base
 from gitmesh.host.backup.locks import lock_now
 from gitmesh.host.backup.restic import BackupCause, BackupError
 from gitmesh.host.backup.state import BackupTask, SetState, TaskFailure, save_state
 from gitmesh.host.backup.wal_base import take_base
-from gitmesh.host.backup.wal_state import LogProgress, progress_folder, waiting_since
+from gitmesh.host.backup.wal_state import (
+    LogProgress,
+    progress_folder,
+    save_progress,
+    target_folder,
+    waiting_since,
+)
 from gitmesh.host.data.drivers.base import NotYetError
 from gitmesh.host.node.home import BACKUPS
+from gitmesh.host.node.log_idle import late_uploaders
+from gitmesh.host.pull.backups import log_backup
 from gitmesh.host.pull.backups.log_backup import LogBackup
 from gitmesh.host.pull.backups.log_status import log_conditions, log_status, next_look
 from tests.host.backup.logged_server import IDENTITY, logged  # noqa: F401 - a fixture
+from tests.stubs import stub
 
 NOW = 1_800_000_000
 
@@ -56,6 +66,30 @@ def test_a_start_without_secrets_or_with_a_failing_base_becomes_a_failure(root, 
     status = log_status(job, NOW + UNSAVED_SECONDS, is_running=False)
     assert (status.state, status.unsaved_since, status.cause) == (LogState.FAILING, NOW, cause)
     assert [each.reason for each in log_conditions("postgres@sparta", status)] == [Reason.BACKUP_FAILED]
+
+
+@pytest.mark.parametrize(("progress", "delay"), [({"unsaved_since": NOW}, 30), ({}, 120)])
+def test_a_hanging_or_dead_uploader_is_reported_before_it_fails(root, progress, delay):
+    job, spans = Job(root, Mock()), (LogSpan(start=1, end=NOW - 60),)
+    job.progress = LogProgress(checked=NOW, spans=spans, **progress)
+    root.make_directory(target_folder(IDENTITY))
+    root.make_directory(progress_folder(IDENTITY))
+    save_progress(root, IDENTITY, job.progress)
+    job.progress.last = Mock()
+    for now, saved_until in ((NOW + delay - 1, 0), (NOW + delay, NOW - 60)):
+        status = log_status(job, now, is_running=False)
+        assert (status.state, status.unsaved_since) == (LogState.SAVING, saved_until)
+        assert bool(late_uploaders(root.path, now)) == bool(saved_until)
+        assert not list(log_conditions("postgres@sparta", status))
+
+
+@pytest.mark.parametrize(("due", "verified"), [(0, 0), (NOW, 1)])
+def test_a_replay_counts_only_for_the_history_that_it_tested(root, monkeypatch, due, verified):
+    job = Job(root, Mock())
+    job.backup_due, job.state.status = lambda: due, BackupStatus(verified=1)
+    stub(monkeypatch, log_backup, uploader_of=nullcontext(Mock()), take_base=None)
+    job.perform(BackupTask.BACKUP, NOW, manual=False)
+    assert job.state.status.verified == verified
 
 
 def test_a_long_base_fails_only_when_it_stalls(root, monkeypatch):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -18,8 +19,9 @@ from gitmesh.core.model.wal import (
 from gitmesh.host.backup.job import RESUMABLE_CAUSES, BackupJob
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
 from gitmesh.host.backup.state import VERIFY_SECONDS, BackupTask, state_file
-from gitmesh.host.backup.wal import uploader_of
+from gitmesh.host.backup.wal import OTHER_CLUSTER, uploader_of
 from gitmesh.host.backup.wal_base import take_base
+from gitmesh.host.backup.wal_server import holds_other_cluster
 from gitmesh.host.backup.wal_state import LogProgress, load_progress, load_target, restart_wait
 from gitmesh.host.backup.wal_store import expire_logs, list_logs, log_repository
 from gitmesh.host.fill.open_bundle import OpenedBundle
@@ -43,7 +45,9 @@ class LogBackup(BackupJob):
         self.generation = len(self._passwords)
         super().__init__(node.root, bundle, f"{server}.log", log_identity(self.declared.as_), self._passwords)
         self.target = load_target(node.root, self.declared.as_) if self.is_covered else None
-        self.progress = load_progress(node.root, self.target) if self.target else LogProgress()
+        self.progress = (
+            _noticing_replacement(load_progress(node.root, self.target)) if self.target else LogProgress()
+        )
         if self.is_covered:
             self.state.log_seconds = backup.settings.continuous_seconds
 
@@ -114,6 +118,8 @@ class LogBackup(BackupJob):
         if (due := self.backup_due()) is not None and due <= now:
             take_base(self.root, self.declared.as_, self._follow_base)
             self.state.log_expired = 0
+            if due == 0:  # the last replay says nothing about a new history, as after a major upgrade
+                self.state.status = replace(self.state.status, verified=0)
 
     def _follow_base(self, done: int, total: int) -> None:
         self._follow_transfer(done, total)
@@ -157,6 +163,14 @@ class LogBackup(BackupJob):
         self.state.log_expired = now
         if not (self.is_covered or own or any(earlier.values())):
             self.state.log_seconds = 0
+
+
+def _noticing_replacement(progress: LogProgress) -> LogProgress:
+    """End the history of a replaced cluster now, because its uploader may look only in a minute."""
+    last = progress.last
+    if not (last and progress.cluster and holds_other_cluster(Path(progress.cluster), last.base.system)):
+        return progress
+    return replace(progress, last=None, gap=OTHER_CLUSTER, is_stopped=False)
 
 
 def log_jobs(node: LocalNode, bundle: OpenedBundle) -> list[LogBackup]:

@@ -11,7 +11,6 @@ from gitmesh.core.model.wal import UNSAVED_SECONDS, LogState, LogStatus
 from gitmesh.host.backup.restic import BackupCause
 from gitmesh.host.backup.state import BackupTask
 from gitmesh.host.backup.wal_state import (
-    TARGET_FILE,
     end_wait,
     last_check,
     modified,
@@ -20,6 +19,7 @@ from gitmesh.host.backup.wal_state import (
 )
 from gitmesh.host.node.clock import format_utc
 from gitmesh.host.node.data_lock import is_fenced
+from gitmesh.host.node.log_idle import TARGET_FILE, is_late
 from gitmesh.host.pull.backups.log_backup import LogBackup
 
 _GAP_REPORTED_SECONDS = 3600
@@ -77,6 +77,8 @@ def _uploader_status(job: LogBackup, now: int, *, is_running: bool) -> LogStatus
         return replace(status, state=LogState.STOPPED)
     if progress.last is None or not progress.spans:
         return replace(status, unsaved_since=since if progress.gap else 0)
+    if since and (progress.error or is_late(progress.unsaved_since, since, now)):
+        status = replace(status, unsaved_since=min(since, spans[-1].end or since))
     return replace(status, state=LogState.SAVING, spans=(*spans[:-1], replace(spans[-1], end=None)))
 
 
@@ -94,7 +96,7 @@ def _unsaved_writes(job: LogBackup, now: int, *, is_running: bool) -> tuple[int,
         return progress.unsaved_since, BackupCause.TIMEOUT, "an upload has not finished"
     # After a boot, the uploader gets the usual time for its first run.
     checked = max(last_check(job.root, identity, progress), modified(job.root, identity, TARGET_FILE))
-    if job.target and now - checked >= UNSAVED_SECONDS:
+    if job.target and is_late(0, checked, now):
         return checked, BackupCause.INTERRUPTED, "the uploader does not run"
     return 0, "", ""
 
