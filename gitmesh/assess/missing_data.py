@@ -11,7 +11,7 @@ from gitmesh.assess.status import REVOKED, MeshStatus
 from gitmesh.core.model.backup import BackupStatus
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.frozen_text import is_data_lost
-from gitmesh.core.model.record import Record
+from gitmesh.core.model.record import AssignmentRecord, Record
 
 
 def lacks_data(condition: Condition) -> bool:
@@ -30,9 +30,14 @@ def with_restore_advice(status: MeshStatus, record: Record) -> MeshStatus:
         return status
     sets, restores = backups_of(status).sets, {}
     lost = {node.node for node in status.nodes if node.note == REVOKED or node.silent}
+    repairs = {node.node: node.removal_command or status.repairs.get(node.node) for node in status.nodes}
     for id_ in lacking:
-        awaits_copy = any(each.node not in lost for each in record.of(id_).moving.values())
-        if not awaits_copy and (commands := list(_restore_commands(id_, sets, record))):
+        sources = {each.node for each in record.of(id_).moving.values()}
+        if not sources <= lost:
+            continue  # it awaits a copy
+        if id_ in status.logs and (repair := next(filter(None, map(repairs.get, sorted(sources))), None)):
+            restores[id_] = [repair]  # restore points would lose the writes that only the log has
+        elif commands := list(_restore_commands(id_, sets, record)):
             restores[id_] = commands
     nodes = [
         replace(node, conditions=[_with_advice(each, restores) for each in node.conditions])
@@ -47,11 +52,12 @@ def _restore_commands(id_: str, sets: Mapping[str, BackupStatus], record: Record
         has_moved = len(record.backups.get(record.of(name).as_, ())) > 1  # its new node may not list them yet
         return bool(saved.points or (saved.due and has_moved))
 
-    consumers = [
-        name
-        for name, entry in sorted(record.assignments.items())
-        if any(entry.providers.get(each) == id_ for each in entry.resources) and has_points(name)
-    ]
+    def keeps_data_there(entry: AssignmentRecord) -> bool:
+        arrived = entry.resources.keys() - {*entry.transferring, *entry.data_at}
+        return any(entry.providers.get(each) == id_ for each in arrived)
+
+    entries = sorted(record.assignments.items())
+    consumers = [name for name, entry in entries if keeps_data_there(entry) and has_points(name)]
     is_server = id_ in sets and not sets[id_].due  # its data is saved with its consumers
     if is_server and consumers:
         fresh = "".join(f" --fresh {name}" for name in record.of(id_).places)

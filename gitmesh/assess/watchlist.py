@@ -44,6 +44,7 @@ class Watchlist(Struct, frozen=True):
     copies: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     git_node: str | None = None
     recover_commands: Mapping[str, str] = field(default_factory=dict)
+    """By node, the command that repairs its loss."""
     seq: int = 0
     issued: int = 0
     """The Unix time of the deployment `seq`, which this list describes."""
@@ -98,7 +99,7 @@ def build_watchlist(status: MeshStatus, mesh: Mesh, own_node: str) -> Watchlist:
         max_pause,
         copies,
         git_node=git_node(mesh),
-        recover_commands=recover_commands(mesh),
+        recover_commands={**recover_commands(mesh), **status.repairs},
         seq=status.seq,
         issued=status.issued,
     )

@@ -3,17 +3,26 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 
 from msgspec import Struct
 
-from gitmesh.assess.hint import drop_replica_command, lost_node_command, revoke_lost_command
+from gitmesh.assess.hint import (
+    abandon_commands,
+    drop_replica_command,
+    lost_node_command,
+    recover_commands,
+    revoke_lost_command,
+)
 from gitmesh.assess.uses import Use, replicated_copies
+from gitmesh.core.data.orphans import SQL_CONTRACTS
 from gitmesh.core.data.record_format import name_at
 from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.image_versions import repository
+from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import DataOrigin, Record
 from gitmesh.core.model.replicas import all_copies
 
@@ -30,6 +39,10 @@ _MANUAL_STEPS = {
 }
 """The recovery steps that no command in a clone can perform, by seat."""
 _QUEUE_SERVERS = ("redis", "valkey")
+_MAX_CANDIDATES = 5
+"""The nodes that are tried for one repair. A trial may resolve the whole mesh."""
+TakeoverCheck = Callable[[str, str], bool]
+"""A function that returns whether the services of a lost node could be assigned to another node."""
 
 
 class UnreplicatedData(Struct, frozen=True):
@@ -79,6 +92,23 @@ class Loss(Struct, frozen=True):
     stopped: Collection[str] = ()
     recover: str = ""
     """The command that restores a node with roles from backups, which makes the manual steps unnecessary."""
+    is_source: bool = False
+    """Whether data is moving away from the node, which a repair then restores at its destination."""
+    replaces: Sequence[str] = ()
+    """The nodes whose removal is moving their services to this one."""
+
+    @property
+    def is_removable(self) -> bool:
+        return self.is_restorable and bool(self.stop or self.copies or self.is_source)
+
+    @property
+    def removal(self) -> list[str]:
+        first = (abandon_commands(each, self.node) for each in self.replaces)
+        return [*first, lost_node_command(self.node, self.to)] if self.is_removable else []
+
+    @property
+    def repair(self) -> str:
+        return self.recover or "; ".join(self.removal)
 
     @property
     def running(self) -> list[str]:
@@ -96,13 +126,6 @@ def is_restorable(node: str, record: Record, *, has_data: bool = True) -> bool:
     return can_read(record.formats or FIRST_RELEASE, V0_4) and has_copy and not has_roles
 
 
-def loss_of(
-    node: str, nodes: Sequence[str], record: Record, uses: Sequence[Use], stopped: Collection[str] = ()
-) -> Loss:
-    """Return the effects of losing `node`, which is one of `nodes`."""
-    return losses_of([node], nodes, record, uses, stopped)[node]
-
-
 def losses_of(
     lost: Iterable[str],
     nodes: Sequence[str],
@@ -111,6 +134,8 @@ def losses_of(
     stopped: Collection[str] = (),
     *,
     queues: Iterable[UnreplicatedData] = (),
+    mesh: Mesh | None = None,
+    fits: TakeoverCheck = lambda *_: True,
 ) -> dict[str, Loss]:
     """Return the effects of losing each of the `lost` nodes alone, indexing the mesh only once."""
     assigned, stored, served = defaultdict(list), defaultdict(list), defaultdict(list)
@@ -129,23 +154,29 @@ def losses_of(
     for use in uses:
         if not use.hosted and leads.get(use.consumer) not in stopped:
             served[use.provider].append(use)
-    found, targets = {}, sorted(nodes)
+    found, recover = {}, recover_commands(mesh) if mesh and record.backups else {}
+    targets = sorted(each for each in nodes if not _successor(mesh, each))
+    sources, replaced = set(_move_sources(record)), defaultdict(list)
+    for name, member in sorted(mesh.nodes.items()) if mesh else ():
+        if member.successor and member.is_member:
+            replaced[member.successor].append(name)
+    moving = {each.spec.assignment for each in record.transfers.values() if each.spec.is_move}
     for node in lost:
         stop = assigned[node]
         seats = {
             seat: holder for seat, holder in record.holders.items() if holder in stop and seat in SEAT_EFFECTS
         }
-        modules = set(map(module_of, stop))
-        # A node has at most one assignment per module.
-        free = (
-            each for each in targets if each != node and modules.isdisjoint(map(module_of, assigned[each]))
-        )
         kept = [each for each in stored[node] if each.assignment != seats.get(_VAULT)]
         if _GIT in seats:
             where = "the bare repository, which has the copy of the vault's store"
             kept.append(UnreplicatedData(seats[_GIT], "repo", where, directory=False))
-        lack = [each for each in _broken_uses(stop, served) if node_of(each.consumer) != node]
-        to, restorable = next(free, "NODE"), is_restorable(node, record, has_data=bool(kept))
+        leaving = sorted({each.assignment for each in kept}.intersection(moving).difference(stop))
+        lack = [each for each in _broken_uses([*stop, *leaving], served) if node_of(each.consumer) != node]
+        restorable = is_restorable(node, record, has_data=bool(kept))
+        able = _new_nodes(node, [*targets, *replaced[node]], assigned, mesh if restorable else None)
+        to = next(
+            (each for each in islice(able, _MAX_CANDIDATES) if not restorable or fits(node, each)), "NODE"
+        )
         found[node] = Loss(
             node=node,
             stop=stop,
@@ -156,8 +187,48 @@ def losses_of(
             is_restorable=restorable,
             copies=copies[node],
             stopped=stopped,
+            recover=recover.get(node, ""),
+            is_source=node in sources,
+            replaces=replaced[node],
         )
     return found
+
+
+def _successor(mesh: Mesh | None, node: str) -> str | None:
+    return mesh.nodes[node].successor if mesh and node in mesh.nodes else None
+
+
+def _move_sources(record: Record) -> Iterator[str]:
+    for entry in record.assignments.values():
+        yield from (each.node for each in entry.moving.values())
+        yield from map(node_of, entry.data_at.values())
+    for transfer in record.transfers.values():
+        yield from (each.node for each in transfer.origins.values() if transfer.spec.is_move)
+
+
+def _new_nodes(
+    lost: str, nodes: Sequence[str], assigned: Mapping[str, Sequence[str]], mesh: Mesh | None
+) -> Iterator[str]:
+    """Yield the nodes that can take all services, the best first. A node runs each module at most once."""
+
+    def can_take(node: str, *, may_merge: bool) -> bool:
+        modules = set(map(module_of, assigned.get(node, ())))
+        shared = (each for each in assigned.get(lost, ()) if module_of(each) in modules)
+        return node != lost and all(may_merge and mesh and _can_end(mesh, each, node) for each in shared)
+
+    if (begun := _successor(mesh, lost)) and begun in nodes and can_take(begun, may_merge=True):
+        yield begun
+    yield from (each for may_merge in (False, True) for each in nodes if can_take(each, may_merge=may_merge))
+
+
+def _can_end(mesh: Mesh, id_: str, node: str) -> bool:
+    """Return whether a removal ends the assignment: it is spread, or `node` can take its databases."""
+    own, other = mesh.assignments.get(id_), mesh.assignments.get(f"{module_of(id_)}@{node}")
+    if own is None or other is None:
+        return False
+    provided = mesh.modules[own.module].provides if own.module in mesh.modules else {}
+    is_server = any(each in provided for each in SQL_CONTRACTS)
+    return bool(own.spread) or (is_server and own.environment == other.environment)
 
 
 def _broken_uses(stop: Sequence[str], served: Mapping[str, Sequence[Use]]) -> list[Use]:
@@ -216,10 +287,8 @@ def private_queues(specs: Mapping[str, AssignmentSpec]) -> Iterator[Unreplicated
 def move_steps(loss: Loss) -> list[str]:
     """Return the commands that move the lost node's assignments. `#` lines are manual steps."""
     moves = [each for each in loss.stop if each != loss.seats.get(_GIT)]
-    if not moves and not loss.copies:
-        return []
-    if loss.is_restorable:
-        return [lost_node_command(loss.node, loss.to)]
+    if loss.is_restorable or not (moves or loss.copies):
+        return loss.removal
     steps = [_MANUAL_STEPS[each] for each in _MANUAL_STEPS if each in loss.seats]
     # A moved service starts only after its old node reports that it stopped, or is revoked.
     steps += ["# omit --lost if someone else may have the machine", revoke_lost_command(loss.node)]

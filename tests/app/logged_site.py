@@ -22,6 +22,7 @@ from gitmesh.app.remote.waker import Waker
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.main import cli
 from gitmesh.host.adapters.postgres_session import PostgresSession
+from gitmesh.host.pull.backups.mesh_backup import MeshBackup
 from gitmesh.host.pull.transfers import drivers
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.local_reveal import UnknownSecretError
@@ -37,6 +38,7 @@ from tests.real import require
 from tests.world import World, git
 
 ADDRESSES = {"delphi": "127.0.0.6", "athens": "127.0.0.7", "sparta": "127.0.0.8"}
+REMOVE = "gitmesh node remove sparta --to delphi --lost --yes"
 _MODULE = """\
 module: {name}
 requires:
@@ -58,9 +60,9 @@ class LoggedSite:
         self.port, self.ahead, self.waits, self.nodes = free_port(), 0, 0, []
         self.server = self.server_id = None
 
-    def begin(self, applications, server):
+    def begin(self, applications, server, spare=()):
         """Run the applications and their server on these nodes. The vault is on delphi."""
-        self.nodes = list(dict.fromkeys(("delphi", server, applications)))
+        self.nodes = list(dict.fromkeys(("delphi", server, applications, *spare)))
         world = self.world = World.begin(self.folder / "world", int(time.time()) - 120, enrolled=self.nodes)
         self._applications = applications
         self._replace_machines()
@@ -84,13 +86,13 @@ class LoggedSite:
             world.write(f"assignments/{applications}/{name}.yaml", f"pins: {{database: postgres@{server}}}\n")
         self.settle()
 
-        self._write("CREATE TABLE orders AS SELECT 1 AS id", "saved")
+        self.write("CREATE TABLE orders AS SELECT 1 AS id", "saved")
         self.storage = self.stack.enter_context(rest_storage(self.folder / "storage"))
         backup(world, "enable", self.storage.url, "--wait=0")
         world.edit("mesh.yaml", ["backup", "continuous"], "7d")
         self.settle()
         next_second()
-        self._write("INSERT INTO orders VALUES (2)", "live")
+        self.write("INSERT INTO orders VALUES (2)", "live")
         next_second()
         self.round()
 
@@ -126,6 +128,18 @@ class LoggedSite:
             rules.write("host replication all all scram-sha-256\n")
         self._sql("postgres", "SELECT pg_reload_conf()")
 
+    def move_server(self, node, *pulls):
+        """Deploy the server's move, which gets as far as the nodes' `pulls` take it."""
+        assert self.run(f"gitmesh move postgres {node}").exit_code == 0
+        self.world.commit_push()
+        self.round(["delphi"])
+        self.pull(*pulls)
+
+    def pull(self, *nodes):
+        """Let the nodes pull without a run of the controller, which would record their receipts."""
+        for each in nodes:
+            self.world.pull(each, max(self.world.now, int(time.time())))
+
     def lose(self, node):
         self.nodes.remove(node)
         shutil.rmtree(self.world.root(node))
@@ -145,11 +159,12 @@ class LoggedSite:
         return self.world.root(node) / "var/lib/mesh/wiki/data/note"
 
     def orders(self):
-        query = "SELECT id FROM orders ORDER BY id"
-        return {
-            name: [id_ for (id_,) in self._sql(f"{name}_{self._applications}", query)]
-            for name in _REQUIREMENTS
-        }
+        return {name: self.rows_of(name) for name in _REQUIREMENTS}
+
+    def rows_of(self, name):
+        return [
+            id_ for (id_,) in self._sql(f"{name}_{self._applications}", "SELECT id FROM orders ORDER BY id")
+        ]
 
     def run(self, line):
         """Run a command as printed."""
@@ -178,7 +193,7 @@ class LoggedSite:
                 return
         raise AssertionError(conditions)
 
-    def _write(self, statement, text):
+    def write(self, statement, text):
         for name in _REQUIREMENTS:
             database = f"{name}_{self._applications}"
             self._sql(database, f"SET ROLE {database}", statement)
@@ -219,6 +234,16 @@ class LoggedSite:
         if result.exit_code:
             raise CommandError(f"{shlex.join(words)}: {result.output}") from result.exception
         return result.stdout
+
+
+def lose_server(site, *, is_merged=False):
+    site.patch.setattr(MeshBackup, "due_times", lambda _: {})
+    site.begin(applications="athens", server="sparta")
+    site.lose("sparta")
+    site.server.stop()
+    if is_merged:
+        site.assign_server("delphi")
+    site.start_server("delphi", "delphi" if is_merged else "sparta")
 
 
 @pytest.fixture

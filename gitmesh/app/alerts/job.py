@@ -166,7 +166,8 @@ def _observe(root: Path, node: str, before: _Memory, *, relearn: bool, lead: str
         guarded = {lead, *before.alerted_nodes}
         dead = [each for each in results.dead_nodes(baseline) if each in guarded]
         failed = results.failed_sites(baseline, reading.watched)
-        found = list(watcher_findings(reading.watched, dead, failed, node, lead))
+        is_isolated = len(results.nodes) > 1 and not any(results.nodes.values())
+        found = list(watcher_findings(reading.watched, dead, failed, node, lead, is_isolated=is_isolated))
         if lead in reading.watched.nodes.keys() - baseline.nodes.keys():
             found.append(findings.unwatched_node_finding(lead, node, NODE_PORTS))
     else:
@@ -178,7 +179,7 @@ def _observe(root: Path, node: str, before: _Memory, *, relearn: bool, lead: str
 
 def _read_git(root: Path, node: str, home: str) -> _Reading:
     with status_errors(None, advise=False), alerts_clone(root, home) as (clone, credentials):
-        overview = read_status(clone, credentials)
+        overview = read_status(clone, credentials, all_repairs=True)
         return _Reading(build_watchlist(overview.status, open_mesh(clone, quiet=True).mesh, node), overview)
 
 

@@ -159,7 +159,7 @@ def request_restore(
         )
     replay = LogChoice() if source else select_logs(saved, status, options.at, options.only, credentials)
     if not (owner.points or replay.logs):
-        raise no_points_error(owner)
+        raise no_points_error(owner, options.at)
     restore, changes = _plan_restore(
         checkout, status, id_, owner.points, options, source=source, replay=replay
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
+from itertools import chain
 from pathlib import Path
 
 from msgspec import Struct
@@ -17,14 +18,17 @@ from gitmesh.app.status.mesh_status import fetch_with_reports
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.assess.outcomes import node_running
 from gitmesh.assess.status import MeshStatus
+from gitmesh.core.data.writers import is_first_arrival, past_writer
 from gitmesh.core.model.backup import BEFORE_RELEASE, Point
 from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.record import EMPTY
+from gitmesh.core.model.service_outcomes import ConfigResult, outcome_of_approval
 from gitmesh.core.model.transfer import LogSelection
 from gitmesh.core.model.wal import LogSpan, LogState, LogStatus
 from gitmesh.core.resolve.data_copies import ADMIN, data_keys
 from gitmesh.core.resolve.transfer_checks import logged_databases, restorable_data
 from gitmesh.repo.git.approved_commit import past_approvals
-from gitmesh.repo.git.last_record import record_at
+from gitmesh.repo.git.last_record import records_until
 
 
 class LogChoice(Struct, frozen=True):
@@ -61,6 +65,9 @@ def select_logs(
         )
     try:
         logs = {name: _select_log(checkout, id_, name, covered[name], second) for name in parts}
+        for name in parts:
+            _check_writer(checkout, status, id_, name, second)
+            _check_refilled(checkout, status, id_, covered[name], second)
         _check_keys(checkout, id_, second, credentials)
     except _UnreachableError as error:
         raise _point_advice(subject, str(error), only, second) from None
@@ -68,7 +75,12 @@ def select_logs(
     notes = ["includes every transaction committed up to the end of that second, and no later one"]
     entry = checkout.record.of(id_)
     for name in parts:
-        resource = entry.resources[name]
+        resource, saved_until = entry.resources[name], covered[name].unsaved_since
+        if 0 < saved_until < second:
+            notes.append(
+                f"cannot finish until {entry.providers[name]} uploads its log again; "
+                f"the storage has it only up to {describe_second(saved_until)}"
+            )
         if (resource.name or resource.as_) in covered[name].unlogged:
             notes.append(f"leaves the unlogged tables of {name} empty; only a restore point has their rows")
     # Any later release must be kept from migrating the data again, as after that kind of point.
@@ -113,9 +125,57 @@ def _select_log(checkout: Checkout, id_: str, name: str, log: LogStatus, second:
     if not spans:
         raise _UnreachableError(f"the log of {provider} {_describe_miss(log.spans, second)}")
     server = checkout.record.of(provider).as_
-    if server not in _servers_at(checkout, id_, second):
-        raise _UnreachableError(f"`{name}` was not at {provider} then, whose log has only its later data")
     return LogSelection(server, max(each.generation for each in spans), _iso_time(second))
+
+
+def _check_writer(checkout: Checkout, status: MeshStatus, id_: str, name: str, second: int) -> None:
+    """Refuse a second in which another server than the present one may have taken the database's writes."""
+    entry = checkout.record.of(id_)
+    provider = entry.providers[name]
+    server = checkout.record.of(provider).as_
+    past = records_until(checkout.folder, checkout.mesh.branch, second)
+    then = next(past, EMPTY)
+    writer = past_writer(then, entry, name)
+    if writer is None:
+        is_handed_over = not then.transfers_of(entry.as_) or _was_running(checkout, status, id_, second)
+        if not (is_handed_over and is_first_arrival(chain([then], past), entry, name, server)):
+            raise _UnreachableError(f"`{name}` was moving between servers then")
+    elif writer != server:
+        raise _UnreachableError(f"`{name}` was not at {provider} then, whose log has only its later data")
+
+
+def _check_refilled(checkout: Checkout, status: MeshStatus, id_: str, log: LogStatus, second: int) -> None:
+    """Refuse a second in which a new server had a log, but still awaited the restore of its lost data."""
+    began, identity = (
+        max(each.start for each in log.spans if each.start <= second),
+        checkout.record.of(id_).as_,
+    )
+
+    def restores_at(time: int) -> set[str]:
+        record = next(records_until(checkout.folder, checkout.mesh.branch, time), EMPTY)
+        return {each.spec.id for each in record.transfers_of(identity) if not each.spec.is_move}
+
+    if (
+        (then := restores_at(second))
+        and then & restores_at(began)
+        and not _was_running(checkout, status, id_, second)
+    ):
+        raise _UnreachableError("its data had not been restored to its new server yet")
+
+
+def _was_running(checkout: Checkout, status: MeshStatus, id_: str, second: int) -> bool:
+    """Return whether the service had become healthy by `second` with the deployment of that time.
+
+    No record tells the second of a handover, but a moving service starts with its new server only after it.
+    """
+    approvals = past_approvals(checkout.folder, f"refs/remotes/origin/{checkout.mesh.branch}")
+    approval = next((each.seq for each in approvals if each.issued <= second), 0)
+    logs = (log for node in status.nodes for log in node.outcomes.items())
+    others = checkout.record.assignments.keys() - {id_}  # a move changes its ID, but not its module
+    own = (log for copy, log in logs if module_of(copy) == module_of(id_) and copy not in others)
+    outcomes = list(chain.from_iterable(own))
+    healthy = (each for each in outcomes if each.result is ConfigResult.HEALTHY and each.since <= second)
+    return outcome_of_approval(healthy, approval) is not None
 
 
 def _describe_miss(spans: Sequence[LogSpan], second: int) -> str:
@@ -126,16 +186,6 @@ def _describe_miss(spans: Sequence[LogSpan], second: int) -> str:
     if began:
         return f"begins at {describe_second(began)}"
     return f"ends at {describe_second(ended)}" if ended else "has not been saved yet"
-
-
-def _servers_at(checkout: Checkout, id_: str, second: int) -> set[str]:
-    """Return the identities of the service's providers then. A former one keeps an outdated database."""
-    approvals = past_approvals(checkout.folder, f"refs/remotes/origin/{checkout.mesh.branch}")
-    if (approval := next((each for each in approvals if each.issued <= second), None)) is None:
-        return set()
-    record, identity = record_at(checkout.folder, approval.at), checkout.record.of(id_).as_
-    entries = (each for each in record.assignments.values() if each.as_ == identity)
-    return {record.of(each.providers[name]).as_ for each in entries for name in each.resources}
 
 
 def _check_keys(checkout: Checkout, id_: str, second: int, credentials: Path | None) -> None:

@@ -3,32 +3,43 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Sequence
-from datetime import UTC, datetime
+from datetime import UTC, tzinfo
 
 from gitmesh.app.errors import UsageError
-from gitmesh.core.model.backup import DAY, Point
+from gitmesh.app.times import HOUR, TypedTime, read_time
+from gitmesh.core.model.backup import Point
 from gitmesh.text.wording import in_utc
 
 _POINT_ID = re.compile(r"[0-9a-f]{4,}")
 _COMPACT_DATE = re.compile(r"20\d\d[01]\d[0-3]\d")
-_SECONDS = re.compile(r"\d[Tt ]\d\d:?\d\d:?\d\d(?P<fraction>[.,]\d+)? ?(Z|[+-][\d:]+)?$")
+
+
+def is_point_id(at: str) -> bool:
+    return bool(_POINT_ID.fullmatch(at)) and not _COMPACT_DATE.fullmatch(at)
+
+
+def restore_time(name: str, at: str, now: float, zone: tzinfo | None = UTC) -> TypedTime:
+    """Return the period to whose end a restore returns. Raises `UsageError`."""
+    if (typed := read_time(at, now, zone)) is None:
+        raise UsageError(
+            f"--at: `{at}` is ambiguous or not a time\n"
+            "pass at least four characters of an ID, a date, or a time such as 18:04, '10 minutes ago', "
+            "'2027-01-31 18:04' (UTC) or '2027-01-31 19:04:30+01:00'",
+            f"gitmesh backup list {name}",
+        )
+    if not typed.has_date and typed.first_second > now:
+        raise UsageError(
+            f"{at} is later today; it is {in_utc(int(now))}\nadd the date, or an offset such as +01:00"
+        )
+    return typed
 
 
 def named_second(at: str) -> int | None:
     """Return the last whole second of the time `at`, or None for a point's ID, a date and anything else."""
-    text = at.removesuffix("UTC").strip()
-    if len(text) <= len("2027-01-31") or _POINT_ID.fullmatch(text):
-        return None
-    try:
-        time = datetime.fromisoformat(text)
-        start = time.replace(tzinfo=time.tzinfo or UTC).astimezone(UTC).timestamp()
-    except (ValueError, OverflowError):
-        return None
-    if (seconds := _SECONDS.search(text)) is None:
-        return int(start) + 59
-    # A pasted timestamp may be that of the damage, which the end of its second would include.
-    return int(start) - 1 if seconds["fraction"] else int(start)
+    typed = None if is_point_id(at) else read_time(at, time.time())
+    return typed.last_second if typed and typed.seconds < HOUR else None
 
 
 def select_point(name: str, points: Sequence[Point], at: str | None) -> Point:
@@ -39,20 +50,10 @@ def select_point(name: str, points: Sequence[Point], at: str | None) -> Point:
         if len(named) > 1:
             raise UsageError(f"several restore points start with `{at}`", f"gitmesh backup list {name}")
         return named[0]
-    if _POINT_ID.fullmatch(at) and not _COMPACT_DATE.fullmatch(at):
+    if is_point_id(at):
         raise UsageError(f"{name} has no restore point with the ID `{at}`", f"gitmesh backup list {name}")
-    text = at.removesuffix("UTC").strip()
-    try:
-        time = datetime.fromisoformat(text)
-    except ValueError:
-        raise UsageError(
-            "--at takes at least four characters of an ID, a date, or a time such as '2027-01-31 18:00' "
-            "(UTC) or '2027-01-31 19:00:30+01:00'",
-            f"gitmesh backup list {name}",
-        ) from None
-    # A date includes its whole day, and a time as listed includes its whole minute.
-    precision = DAY if len(text) <= len("2027-01-31") else 1 if text[16:17] == ":" else 60
-    end = time.replace(tzinfo=time.tzinfo or UTC).timestamp() + precision
-    if not (earlier := [each for each in points if each.time < end]):
+    typed = restore_time(name, at, time.time())
+    end = max(typed.first_second, typed.last_second)
+    if not (earlier := [each for each in points if each.time <= end]):
         raise UsageError(f"no restore point is that old; the oldest is from {in_utc(min(points).time)}")
     return max(earlier)

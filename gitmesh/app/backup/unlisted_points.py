@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+
 from gitmesh.app.backup.reassign import RestoreSubject
 from gitmesh.app.edits.data_notes import lost_node_advice
 from gitmesh.app.errors import CommandError
@@ -42,14 +44,14 @@ def _data_owners(subject: RestoreSubject) -> list[str]:
     return sorted(set(owners)) if mesh.backup else []
 
 
-def no_points_error(subject: RestoreSubject) -> CommandError:
+def no_points_error(subject: RestoreSubject, at: str | None) -> CommandError:
     checkout, id_ = subject.checkout, subject.assignment
     if checkout.mesh.nodes[node_of(id_)].state == "revoked":
         return CommandError(f"the node of {id_} is revoked", lost_node_advice(checkout, node_of(id_)))
     if owners := _data_owners(subject):
         return CommandError(
             f"the data at {id_} is restored with the service that it belongs to: {join_with_and(owners, 12)}",
-            f"gitmesh restore {owners[0]} --dry-run",
+            shlex.join(["gitmesh", "restore", owners[0], *(["--at", at] if at else []), "--dry-run"]),
         )
     lines = [f"the node of {id_} reports no restore point", "to load a database dump, pass its FILE"]
     if _may_have_unlisted_points(subject):

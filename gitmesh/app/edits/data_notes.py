@@ -55,7 +55,7 @@ def transfer_notes(after: Checkout) -> Iterator[str]:
             for old, new in sorted(ends):
                 if old != new:
                     fix = lost_node_advice(after, old, new)
-                    yield f"the copy needs {old} to be running; if it is lost, undo this edit and run: {fix}"
+                    yield f"the copy needs {old}; if it is already lost, undo this edit and run: {fix}"
 
 
 def lost_node_advice(checkout: Checkout, old: str, new: str | None = None) -> str:

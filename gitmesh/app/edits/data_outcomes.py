@@ -65,9 +65,25 @@ def _outcome_of(service: LostService, name: str, now: int) -> DataOutcome:
     restored = replace(kept, source=DataSource.POINT, time=time, age=max(0, now - time))
     if log is None or not log.expires:
         return replace(restored, later=log.time if log else 0)
-    at = f"{datetime.fromtimestamp(log.time, UTC):%FT%TZ}"
-    command = f"gitmesh restore {service.target} --only {name} --at {at} --keep-images"
-    return replace(restored, later=log.time, command=command, expires=log.expires)
+    return replace(restored, later=log.time, command=_replay_command(service, name), expires=log.expires)
+
+
+def _replay_command(service: LostService, name: str) -> str:
+    at = f"{datetime.fromtimestamp(service.logs[name].time, UTC):%FT%TZ}"
+    return f"gitmesh restore {service.target} --only {name} --at {at} --keep-images"
+
+
+def later_restore_command(service: LostService) -> str:
+    """Return the commands that restore what a `refused` service would have received."""
+    commands = [_replay_command(service, name) for name in service.replayed]
+    from_point = [name for name in service.parts if name not in service.replayed]
+    if from_point or not commands:
+        at = f" --at {service.point.id}" if service.point else ""
+        only = "".join(
+            f" --only {name}" for name in from_point if commands or {*service.surviving} - {*from_point}
+        )
+        commands.insert(0, f"gitmesh restore {service.target}{at}{only}")
+    return " && ".join(commands)
 
 
 def advance_steps(services: Sequence[LostService]) -> Iterator[str]:

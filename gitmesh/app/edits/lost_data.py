@@ -4,23 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
+from itertools import count
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.edits.allowances import allow_drop
 from gitmesh.app.edits.assignment_draft import AssignmentDraft, open_assignment
-from gitmesh.app.edits.assignment_edits import unassign_module
+from gitmesh.app.edits.assignment_edits import place_requirement, unassign_module
 from gitmesh.app.edits.lost_logs import SavedLog
 from gitmesh.app.edits.move import move_assignment
 from gitmesh.app.edits.replica_edits import replace_replicas
 from gitmesh.app.edits.restore_request import data_nodes, next_request, put_restore_request, saved_data
 from gitmesh.app.edits.save_edits import Changes, changes_between
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.data.orphans import was_left_by
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Assignment
+from gitmesh.core.model.record import DataOrigin
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.replicas import replica_ids
 from gitmesh.core.resolve.backups import BUCKET, is_application, is_dumped
@@ -202,11 +205,52 @@ def restore_services(checkout: Checkout, services: Sequence[LostService]) -> Cha
             if each.is_restored:
                 _put_request(draft, each)
             after = draft.after()
+        if each.target != each.id:
+            after = _beside_old_copies(after, each)
     for each in services:  # last, because a lead that moves to a replica's node swaps with it
         if each.target != each.id:
             after = replace_replicas(after, node_of(each.id), node_of(each.target), module_of(each.id))
     spare = (each.id for each in services if each.is_spare and each.target != each.id)
     return changes_between(checkout, without_spare_certificates(after, spare))
+
+
+def _beside_old_copies(checkout: Checkout, service: LostService) -> Checkout:
+    """Give a new path to each directory that starts empty on an orphan which its node cannot set aside.
+
+    That needs format 0.7.0, and a copy of the same service that is not being purged.
+    """
+    record, node = checkout.record, node_of(service.target)
+    orphans = (*record.orphans.values(), *record.purging.values())
+    taken = {each.where.rstrip("/") for each in orphans if each.node == node and each.kind == "directory"}
+    if not (taken and service.fresh):
+        return checkout
+    entry = checkout.resolve()[0].record.of(service.target)
+    own = {each.at for each in record.orphans.values() if was_left_by(entry, each)}
+    own -= {record.orphans[id_].at for id_ in record.orphans.keys() & checkout.mesh.purges}
+    for name, path in entry.places.items():
+        is_set_aside = name in entry.replacing and DataOrigin(node, path) in own
+        if name in service.fresh and (path := path.rstrip("/")) in taken and not is_set_aside:
+            beside = next(each for number in count(2) if (each := f"{path}-{number}") not in taken)
+            checkout = checkout.with_files(place_requirement(checkout, service.target, name, beside).changes)
+    return checkout
+
+
+def describe_old_copies(before: Checkout, after: Checkout, services: Sequence[LostService]) -> Iterator[str]:
+    """Yield what happens to each orphan in whose place one of the `services` would start empty."""
+    record = after.resolve()[0].record
+    for each in services:
+        entry, assignment = record.of(each.target), before.mesh.assignments.get(each.id)
+        for name in sorted(entry.places.keys() & each.fresh):
+            path, node = entry.places[name], node_of(each.target)
+            if assignment and after.mesh.assignments[each.target].place.get(name) != assignment.place.get(
+                name
+            ):
+                yield (
+                    f"{each.target}.{name} starts in {path}; the old copy beside it is kept as an orphan; "
+                    "if that is a mount point, the new directory is on its parent's disk"
+                )
+            elif any(orphan.at == DataOrigin(node, path) for orphan in before.record.orphans.values()):
+                yield f"the old copy in {path} on {node} is set aside, and kept as an orphan"
 
 
 def _put_request(draft: AssignmentDraft, service: LostService) -> None:

@@ -13,6 +13,8 @@ from gitmesh.app.edits.restore_request import request_history
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.data.record_format import name_at
+from gitmesh.core.data.writers import ReportedTransfers, may_be_outdated, writing_server
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.mesh import RestoreRequest
 from gitmesh.core.model.transfer import LogSelection, restore_id
@@ -21,6 +23,7 @@ from gitmesh.core.resolve.backups import why_no_log
 from gitmesh.core.resolve.transfer_checks import logged_databases
 from gitmesh.host.backup.restic import Repository
 from gitmesh.host.backup.wal_store import list_logs
+from gitmesh.repo.git.last_record import records_until
 from gitmesh.text.safe import safe
 
 
@@ -79,6 +82,7 @@ class LostLogs(Struct, kw_only=True):
     read: LogReader
     allows_fallback: bool = False
     fallback_command: str | None = None
+    reported: ReportedTransfers | None = None
     _found: dict[LostLogQuery, SavedLog | None] = {}
 
     def of_service(self, checkout: Checkout, id_: str, point: Point | None) -> dict[str, SavedLog]:
@@ -87,18 +91,24 @@ class LostLogs(Struct, kw_only=True):
         if not (mesh.backup and mesh.backup.continuous):
             return {}
         for name in logged_databases(mesh, checkout.record, id_):
-            if (query := self._query(checkout, entry.providers[name])) is None:
+            writer = writing_server(checkout.record, id_, name, self.reported, self.gone)
+            query = self._query(checkout, writer) if writer else None
+            if not (query or self._query(checkout, entry.providers[name])):
                 continue
             if request := _unfinished_restore(checkout, id_, name, point):
                 # The server's own log has the data that this restore replaces, or none at all.
                 logs |= {name: requested_logs(request)[name]} if name in request.logs else {}
-            elif log := self._read_once(query):
+            elif query and (log := self._read_once(query)):
+                past = records_until(checkout.folder, mesh.branch, log.time)
+                if may_be_outdated(past, entry, name, query.identity):
+                    continue  # the log may end before the database arrived
                 resource = entry.resources[name]
+                database = name_at(entry, name, query.server)
                 logs[name] = SavedLog(
-                    replace(log.selection, database=resource.name),
+                    replace(log.selection, database=database),
                     log.time,
                     expires=log.time + mesh.backup.continuous_seconds,
-                    unlogged=tuple(each for each in log.unlogged if each == (resource.name or resource.as_)),
+                    unlogged=tuple(each for each in log.unlogged if each == (database or resource.as_)),
                 )
         return logs
 

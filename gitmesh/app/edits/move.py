@@ -58,6 +58,8 @@ def _move_service(checkout: Checkout, name: str, to: str) -> MeshEdit:
     after = checkout.with_files(edit.changes)
     left = checkout.mesh.assignments.keys() - after.mesh.assignments.keys()
     target = to.rpartition("@")[2]
+    for id_ in left & checkout.record.assignments.keys():
+        _refuse_revoked_target(checkout, id_, target)
     moved = (checkout.mesh.assignments[id_] for id_ in left)
     edge_nodes = {each.node for each in moved if EDGE_SEAT in each.holds and target not in each.replicas}
     for provider in certificate_providers(after.mesh):
@@ -68,6 +70,16 @@ def _move_service(checkout: Checkout, name: str, to: str) -> MeshEdit:
             )
             after = checkout.with_files(changes)
     return replace(edit, notes=[*public_change_notes(checkout, after), *edit.notes])
+
+
+def _refuse_revoked_target(checkout: Checkout, id_: str, target: str) -> None:
+    """A service may return to a revoked node that still has its data, to await the node's replacement."""
+    is_running = is_trusted(checkout.mesh, node_of(id_)) and not checkout.record.of(id_).moving
+    if is_running and not is_trusted(checkout.mesh, target):
+        raise RefusedError(
+            f"{target} is revoked, so {id_} would stop for good\nchoose another node, or replace it",
+            f"gitmesh node replace {target}",
+        )
 
 
 def move_assignment(checkout: Checkout, assignment: str, to: str) -> MeshEdit:

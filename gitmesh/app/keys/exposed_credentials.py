@@ -114,6 +114,9 @@ def _is_replaced(
     if index.approval_seq < request.approval_seq:
         return False
     entry = index.secrets[secret.id]
+    is_moving = entry.phase == Phase.ENSURE and entry.next is not None and entry.by != secret.applier
+    if is_moving and entry.by != request.applier and (entry.made or 0) >= request.issued:
+        return True  # the provider's successor has the requested value, and a later move rotates it again
     return entry.phase == Phase.CURRENT or _has_later_cause(secret, request, resolution, entry.since or 0)
 
 

@@ -23,6 +23,7 @@ from gitmesh.repo.git.transport import RepoError
 from gitmesh.text.wording import join_with_and
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.people import People, canonical_key, display_key, removed_person_keys
+from gitmesh.vault.handed_secrets import predecessors
 
 
 class ExposureCheck(Struct, frozen=True):
@@ -100,9 +101,10 @@ class ExposureCheck(Struct, frozen=True):
         """Yield a warning for each handed secret whose current value the recipient could read."""
         digests = self.resolution.mesh.handed
         for name in exposure.handed:
+            blob = self.files.get(f"handed/{name}.yaml", b"")
             # Every sops file lists its recipients in plain text.
-            opens = any(key.encode() in self.files.get(f"handed/{name}.yaml", b"") for key in history.opens)
-            if opens or digests.get(name) in history.handed:
+            opens = any(key.encode() in blob for key in history.opens)
+            if opens or history.handed & {digests.get(name), *predecessors(blob)}:
                 yield (
                     f"{prefix}, but had access to the current value of {name}; supply a new value: "
                     f"{hand_command(name)}"

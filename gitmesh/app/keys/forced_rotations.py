@@ -15,11 +15,10 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.origin import open_origin
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.internal_secrets import internal_secrets
-from gitmesh.core.model.backup import hand_command
+from gitmesh.core.model.backup import hand_command, is_backup_password
 from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.replicas import assignment_nodes
-from gitmesh.core.resolve.backups import is_backup_password
 from gitmesh.core.resolve.bindings import ResolvedSecret
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy import secret_history as received

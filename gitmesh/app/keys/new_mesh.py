@@ -132,7 +132,7 @@ def _render_readme(options: InitOptions) -> str:
     gate = (
         "CI checks pull requests, and the controller deploys them once merged."
         if options.forge != "bare"
-        else "The repository's hooks check and deploy each push to main (see `gitmesh help bare-repository`)."
+        else "The repository's hooks check and deploy each push to main (see `gitmesh help manual-setup`)."
     )
     who = (
         "Merging a change approves it, so anyone with the controller key can deploy."

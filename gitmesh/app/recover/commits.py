@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from gitmesh.app.edits.lost_data import clear_confirmations, restore_services
+from gitmesh.app.edits.lost_moves import call_off
 from gitmesh.app.edits.save_edits import Changes, changes_between
 from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.publish.committed_change import CommittedChange
@@ -15,9 +16,9 @@ from gitmesh.trust.sops_rules import RULES
 
 
 def with_roles_moved(checkout: Checkout, plan: RecoveryPlan) -> Checkout:
-    """Return the mesh with the lost nodes revoked, and their seats on the recovered node."""
+    """Return the mesh with the lost nodes revoked, their moves called off, and their seats taken over."""
     revoked = (revoked_file(checkout, name) for name in plan.lost)
-    after = checkout.with_files({each.path: each.blob for each in revoked})
+    after = call_off(checkout, plan.returned).with_files({each.path: each.blob for each in revoked})
     for name in plan.gone if plan.lost_orphans_below else ():
         file = NodeFile(name, after.files[f"nodes/{name}.yaml"]).put({LOST_ORPHANS: plan.lost_orphans_below})
         after = after.with_files({file.path: file.blob})

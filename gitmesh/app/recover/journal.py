@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from gitmesh import fsops
 from gitmesh.app.edits.lost_data import LostService
+from gitmesh.app.edits.lost_moves import ReturnedMove
 from gitmesh.app.nodes.preflight import FirstMachine
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.vault.mesh_archive import BUNDLE
@@ -44,6 +45,11 @@ class RecoveryPlan(Struct, kw_only=True):
     old_controller_keys: tuple[str, ...] = ()
     lost_orphans_below: int = 0
     """The number of the first orphan that cannot be on a lost disk, or 0 if the format cannot record that."""
+    returned: tuple[ReturnedMove, ...] = ()
+    if_arrived: dict[str, LostService | None] = {}
+    """By service whose data was leaving a lost node, what remains to be done if that move has arrived."""
+    old_copies: tuple[str, ...] = ()
+    """What happens to each old copy in whose place a service starts empty."""
     done: list[str] = []
     commit: str = ""
     """The commit that 0.4.0 took off main to propose it. Its push may have failed."""

@@ -6,7 +6,7 @@ import getpass
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 import msgspec
@@ -18,6 +18,7 @@ from gitmesh.app.checks.stages import describe_refusal
 from gitmesh.app.edits.data_outcomes import DatabaseChoice
 from gitmesh.app.edits.lost_data import LostService, plan_lost_services
 from gitmesh.app.edits.lost_logs import LostLogs
+from gitmesh.app.edits.lost_moves import moves_to_call_off, unarrived_data, without_moves
 from gitmesh.app.edits.point_choice import FallbackConsent, choose_point
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.next_root import load_signer
@@ -38,11 +39,12 @@ from gitmesh.app.nodes.preflight import (
 from gitmesh.app.publish.base import update_main
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.journal import JOURNAL, SAVED_BUNDLE, RecoveryPlan
-from gitmesh.app.recover.validation import feasible_services
+from gitmesh.app.recover.validation import feasible_services, old_copy_notes
 from gitmesh.app.remote.access import HERE
 from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.roles.old_nodes import is_gone
 from gitmesh.app.roles.seats import CONTROLLER, GIT
+from gitmesh.app.status.mesh_status import fetch_with_reports, reported_transfers
 from gitmesh.app.workspace.arguments import check_node_exists
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
@@ -54,6 +56,8 @@ from gitmesh.deploy.remote_state import newest_root
 from gitmesh.host.backup.mesh_repository import OUTAGES
 from gitmesh.host.backup.restic import BackupError, BackupStorage
 from gitmesh.repo.git.objects import read_files
+from gitmesh.repo.git.run import RepoError
+from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import AgeKey, read_key
 from gitmesh.trust.sshsig import raw_key
 from gitmesh.vault.mailbox import BACKUP
@@ -297,33 +301,49 @@ def _plan(
     clone = OperatorClone(checkout.folder)
     store = read_files(clone.folder / ".git", clone.git("rev-parse", BACKUP)) if reader else {}
 
-    unreadable: dict[str, str] = {}
+    reported = None
+    if checkout.record.transfers and not hosts_git:  # the controller will apply the reported receipts
+        with suppress(CommandError, RepoError, VerificationError):
+            reported = reported_transfers(fetch_with_reports(checkout.folder, None))
+            checkout = checkout.fetched()
+    logs = LostLogs(
+        gone=gone,
+        read=partial(reader.last_log, store, checkout.record) if reader else lambda _: None,
+        allows_fallback=options.allows_fallback,
+        reported=reported,
+    )
+    returned = moves_to_call_off(checkout, gone, partial(logs.of_service, checkout), reported)
+    reverted = without_moves(checkout, gone, returned)
+    unarrived, unreadable = unarrived_data(reverted, gone), dict[str, str]()
 
+    @cache
     def newest_point(id_: str) -> Point | None:
         if reader is None:
             return None
         try:
-            return choose_point(checkout, id_, reader.points(store, checkout.record, id_), options.consent)
+            return choose_point(reverted, id_, reader.points(store, reverted.record, id_), options.consent)
         except BackupError as error:
             if error.cause in OUTAGES:
                 raise
             unreadable[id_] = f"its backups cannot be read: {error}"
             return None
 
-    logs = LostLogs(
-        gone=gone,
-        read=partial(reader.last_log, store, checkout.record) if reader else lambda _: None,
-        allows_fallback=options.allows_fallback,
+    plan_services = partial(
+        plan_lost_services,
+        reverted,
+        node,
+        lost,
+        newest_point,
+        is_intact=is_intact,
+        find_logs=partial(logs.of_service, reverted),
     )
-    find_logs = partial(logs.of_service, checkout)
     services = [
         replace(each, refused=unreadable[each.id], missing=())
         if each.missing and each.id in unreadable
         else each
-        for each in plan_lost_services(
-            checkout, node, lost, newest_point, is_intact=is_intact, find_logs=find_logs
-        )
+        for each in plan_services(left_behind=unarrived)
     ]
+    if_arrived = {each.id: each for each in plan_services()} if unarrived else {}
     added = []
     if hosts_git and CONTROLLER not in resolution.holders:  # a replaced node treats even new data as lost
         controller = f"gitmesh-controller@{node}"
@@ -343,6 +363,8 @@ def _plan(
         lost=lost,
         survivors=survivors,
         services=(*services, *added),
+        returned=returned,
+        if_arrived={id_: if_arrived.get(id_) for id_, _ in sorted(unarrived)},
         origin_name=origin,
         proxy_port=proxy_port(mesh),
         unverified=unverified,
@@ -352,19 +374,21 @@ def _plan(
     )
     if is_intact:
         _check_takeover(plan, checkout)
-    plan = replace(plan, services=_with_chosen_databases(plan.services, options.choice))
-    return replace(plan, services=feasible_services(checkout, plan))
+    plan = _with_chosen_databases(plan, options.choice)
+    plan = replace(plan, services=feasible_services(checkout, plan))
+    return replace(plan, old_copies=old_copy_notes(checkout, plan))
 
 
-def _with_chosen_databases(
-    services: Sequence[LostService], choice: DatabaseChoice
-) -> tuple[LostService, ...]:
-    choice.check_names(services)
-    accepted = choice.accepted_offers(services)
-    return tuple(
-        each.with_latest_database() if each.id in accepted or choice.is_named(each.id) else each
-        for each in services
-    )
+def _with_chosen_databases(plan: RecoveryPlan, choice: DatabaseChoice) -> RecoveryPlan:
+    choice.check_names(plan.services)
+    accepted = choice.accepted_offers(plan.services)
+
+    def as_chosen(service: LostService) -> LostService:
+        is_chosen = service.id in accepted or choice.is_named(service.id)
+        return service.with_latest_database() if is_chosen else service
+
+    if_arrived = {id_: each and as_chosen(each) for id_, each in plan.if_arrived.items()}
+    return replace(plan, services=tuple(map(as_chosen, plan.services)), if_arrived=if_arrived)
 
 
 def _origin_name(checkout: Checkout) -> str:

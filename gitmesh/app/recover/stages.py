@@ -11,7 +11,8 @@ from msgspec import Struct
 
 from gitmesh import fsops
 from gitmesh.app.edits.data_outcomes import dump_advice
-from gitmesh.app.edits.lost_data import clear_confirmations, restore_services
+from gitmesh.app.edits.lost_data import LostService, clear_confirmations, restore_services
+from gitmesh.app.edits.lost_moves import unarrived_data
 from gitmesh.app.edits.save_edits import Changes, changes_between, write_changes
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.deploy_keys import update_node_keys
@@ -43,6 +44,7 @@ from gitmesh.app.roles.seats import (
     with_role_keys,
 )
 from gitmesh.app.status.mesh_status import collect_status
+from gitmesh.app.waiting.await_moves import await_receipts
 from gitmesh.app.waiting.await_restore import await_restore, restore_phase
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import remember_host
@@ -57,6 +59,7 @@ from gitmesh.host.node.installation import CONTROLLER_KEY, SSH_FILES
 from gitmesh.trust.documents import Root
 
 _TITLE = "Recover the mesh: "
+_MOVE_MINUTES = 15
 _MERGE_FIRST = "main is protected, so merge this change first"
 
 
@@ -76,7 +79,7 @@ class MeshRecovery(Struct, frozen=True):
         """
         if not self.plan.done:
             require_valid_result(self._open(), self.plan)
-        for name, stage in {
+        stages: dict[str, Callable[[], None]] = {
             "cleared": self._clear_old_roles,
             "git": self._restore_git,
             "roles": self._move_roles,
@@ -85,8 +88,10 @@ class MeshRecovery(Struct, frozen=True):
             "vault": self._restore_vault,
             "started": self._start_node,
             "reconnected": self._reconnect_survivors,
+            "moves": partial(self._await_moves, minutes or _MOVE_MINUTES, on_waiting),
             "data": self._request_data,
-        }.items():
+        }
+        for name, stage in stages.items():
             if name not in self.plan.done:
                 stage()
                 self.plan.done.append(name)
@@ -97,7 +102,8 @@ class MeshRecovery(Struct, frozen=True):
             down = {each.target for each in services if each.missing or each.stranded or each.refused}
             previews = {id_ for id_, each in self._open().mesh.assignments.items() if each.disposable}
             down |= previews  # a pull request's image may never start
-            ids = [each.target for each in services if each.target not in down]
+            ids = [each.target for each in services] + [each.source for each in self.plan.returned]
+            ids = [each for each in dict.fromkeys(ids) if each not in down]
             try:
                 is_deployed = await_restore(self.folder, ids, minutes, on_waiting, down)
             except CommandError as error:
@@ -239,6 +245,25 @@ class MeshRecovery(Struct, frozen=True):
         start = f"systemctl start {SERVICE} || true\ngitmesh vault status"
         self._run(
             ShellStep(self.plan.host, start, purpose=f"Wait until {self.plan.node} accepts the deployment.")
+        )
+
+    def _await_moves(self, minutes: int, on_waiting: Callable[[str], None]) -> None:
+        """Leave the data alone that has reached a surviving node after all."""
+        plan = self.plan
+        if not (plan.if_arrived or plan.returned):
+            return
+        self._announce("Wait until the unfinished moves have ended.")
+        if not await_receipts(self.folder, plan.gone, minutes, on_waiting):
+            raise CommandError(f"main needs approval\nin {self.folder}, run: gitmesh approve")
+        unarrived = {id_ for id_, _ in unarrived_data(self._open().fetched(), plan.gone)}
+        services = (
+            each if each.id in unarrived else plan.if_arrived.get(each.id, each) for each in plan.services
+        )
+        problem = "its data had already moved to a lost node"
+        unplanned = sorted(unarrived - {each.id for each in plan.services})
+        plan.services = (
+            *filter(None, services),
+            *(LostService(id=id_, target=id_, refused=problem) for id_ in unplanned),
         )
 
     def _request_data(self) -> None:

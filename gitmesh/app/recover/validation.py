@@ -5,7 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gitmesh.app.checks.stages import as_deployed, check_stages, describe_refusal
-from gitmesh.app.edits.lost_data import LostService, clear_confirmations, restore_services
+from gitmesh.app.edits.lost_data import (
+    LostService,
+    clear_confirmations,
+    describe_old_copies,
+    restore_services,
+)
 from gitmesh.app.edits.refused_services import mark_refused
 from gitmesh.app.edits.save_edits import edit_errors
 from gitmesh.app.errors import RefusedError
@@ -22,6 +27,13 @@ def feasible_services(checkout: Checkout, plan: RecoveryPlan) -> tuple[LostServi
     if after.resolve()[1]:
         return plan.services  # no service is at fault, and `require_valid_result` refuses the recovery
     return without_refused(as_deployed(after), plan.services)
+
+
+def old_copy_notes(checkout: Checkout, plan: RecoveryPlan) -> tuple[str, ...]:
+    before = as_deployed(_with_new_keys(checkout, plan))
+    if before.resolve()[1]:
+        return ()
+    return tuple(describe_old_copies(before, _with_services(before, plan.services), plan.services))
 
 
 def require_valid_result(checkout: Checkout, plan: RecoveryPlan) -> None:

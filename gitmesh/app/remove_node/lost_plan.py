@@ -1,7 +1,8 @@
 """Plan the two commits that remove a lost node, and check that both would deploy.
 
 The first commit revokes the node and requests the restores, which stay pending while their data is on a
-revoked node. It therefore records the points that the operator confirmed. The second one moves the services.
+revoked node. It therefore records the points that the operator confirmed. The second one moves the services,
+and restores those that were already moving away.
 """
 
 from __future__ import annotations
@@ -24,6 +25,13 @@ from gitmesh.app.edits.lost_data import (
     restore_services,
 )
 from gitmesh.app.edits.lost_logs import SavedLog, requested_logs
+from gitmesh.app.edits.lost_moves import (
+    ReturnedMove,
+    call_off,
+    later_commands,
+    unarrived_data,
+    with_moves_cancelled,
+)
 from gitmesh.app.edits.refused_services import mark_refused
 from gitmesh.app.edits.request_edits import rename_in_requests
 from gitmesh.app.edits.save_edits import edit_errors
@@ -56,6 +64,9 @@ class LossPlan(Struct, frozen=True):
     skipped: Mapping[str, str]
     """The assignments that are neither moved nor restored, each with a line that says why."""
     refusals: Sequence[Refusal]
+    returned: Sequence[ReturnedMove] = ()
+    unarrived: Sequence[LostService] = ()
+    """The `services` whose data was leaving the node. The first commit records nothing about them."""
 
     @property
     def needs_consent(self) -> bool:
@@ -69,19 +80,18 @@ def plan_loss(
     *,
     find_logs: LogFinder = lambda *_: {},
     wants_latest: Callable[[str], bool] = lambda _: False,
+    returned: Sequence[ReturnedMove] = (),
 ) -> LossPlan:
     """Return what remains to be done, without the services that would be refused. Raises `CommandError`.
 
-    `wants_latest` tells whether an assignment gets its latest database.
+    `wants_latest` tells whether an assignment gets its latest database. The `returned` moves are called off.
     """
     before = with_next_record(removal.checkout)
     revoked = _with_node_revoked(replace(removal, checkout=before))
-    services = _affected_services(
-        replace(removal, checkout=with_next_record(revoked)),
-        choose_point,
-        find_logs,
-        _left_behind(removal),
-    )
+    revoked = call_off(revoked, returned)
+    deployed = _once_deployed(removal, revoked)
+    unarrived = unarrived_data(deployed.checkout, [removal.old])
+    services = _affected_services(deployed, choose_point, find_logs, _left_behind(removal) | unarrived)
     services = [each.with_latest_database() if wants_latest(each.id) else each for each in services]
     ending = {*removal.merged, *(each.id for each in removal.assignments if each.spread)}
     skipped = {
@@ -92,12 +102,26 @@ def plan_loss(
 
     def plan_for(planned: Sequence[LostService]) -> LossPlan:
         """Leave refused services where they are, so that a later run can recover them."""
-        refused = {each.id: f"{each.id} is skipped: {each.refused}" for each in planned if each.refused}
+        refused = {each.id: _describe_refused(each, deployed) for each in planned if each.refused}
         chosen = [each for each in planned if not each.refused]
-        return _checked_plan(replace(removal, checkout=before), revoked, chosen, skipped | refused)
+        late = [each for each in chosen if any(id_ == each.id for id_, _ in unarrived)]
+        return _checked_plan(replace(removal, checkout=before), revoked, chosen, late, skipped | refused)
 
     movable = [each for each in services if not each.stranded]
-    return plan_for(mark_refused(movable, lambda planned: plan_for(planned).refusals))
+    plan = plan_for(mark_refused(movable, lambda planned: plan_for(planned).refusals))
+    return replace(plan, returned=returned)
+
+
+def _describe_refused(service: LostService, removal: Removal) -> str:
+    """A later run finds only the services that are still assigned to the lost node."""
+    later = f"run: {later_commands(service, removal.checkout.record)}"
+    if node_of(service.id) == removal.old:
+        later = "fix that, and repeat this command"
+    return f"{service.id} is skipped: {service.refused}; to restore it, {later}"
+
+
+def _once_deployed(removal: Removal, revoked: Checkout) -> Removal:
+    return replace(removal, checkout=with_moves_cancelled(with_next_record(revoked), [removal.old]))
 
 
 def with_next_record(checkout: Checkout) -> Checkout:
@@ -118,10 +142,15 @@ def _with_node_revoked(removal: Removal) -> Checkout:
 
 
 def _checked_plan(
-    removal: Removal, revoked: Checkout, services: Sequence[LostService], skipped: Mapping[str, str]
+    removal: Removal,
+    revoked: Checkout,
+    services: Sequence[LostService],
+    unarrived: Sequence[LostService],
+    skipped: Mapping[str, str],
 ) -> LossPlan:
-    requested = _with_restore_requests(revoked, services)
-    restored = _with_services_restored(replace(removal, checkout=with_next_record(requested)), services)
+    requested = revoked.with_files(clear_confirmations(revoked, services))
+    requested = _with_restore_requests(requested, [each for each in services if each not in unarrived])
+    restored = _with_services_restored(_once_deployed(removal, requested), services)
     refusals = check_stages(removal.checkout, lambda _: requested, lambda _: restored)
     return LossPlan(
         removal.checkout,
@@ -130,6 +159,7 @@ def _checked_plan(
         services=services,
         skipped=skipped,
         refusals=refusals,
+        unarrived=unarrived,
     )
 
 
@@ -208,9 +238,8 @@ def _requested_point(request: RestoreRequest) -> Point | None:
 
 
 def _with_restore_requests(checkout: Checkout, services: Sequence[LostService]) -> Checkout:
-    after = checkout.with_files(clear_confirmations(checkout, services))
     in_place = [replace(each, target=each.id, fresh=()) for each in services]
-    return after.with_files(restore_services(after, in_place))
+    return checkout.with_files(restore_services(checkout, in_place))
 
 
 def _with_services_restored(removal: Removal, services: Sequence[LostService]) -> Checkout:

@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from gitmesh.app.checks.stages import describe_refusal
 from gitmesh.app.edits.data_outcomes import data_outcomes
+from gitmesh.app.edits.lost_data import describe_old_copies
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.keys.forced_rotations import manual_steps, received_by_node
 from gitmesh.app.remote.access import route_in
 from gitmesh.app.remote.ssh import SshError
-from gitmesh.app.remove_node.lost_moves import unarrived_data
 from gitmesh.app.remove_node.lost_plan import LossPlan, with_next_record
 from gitmesh.app.remove_node.old_machine import OldMachine
 from gitmesh.app.remove_node.plan import (
@@ -26,11 +26,11 @@ from gitmesh.app.remove_node.plan import (
     with_queues,
 )
 from gitmesh.app.remove_node.removal import Removal
-from gitmesh.app.remove_node.waits import abandon_commands
 from gitmesh.app.roles.old_nodes import is_gone
 from gitmesh.app.status.mesh_status import PublishedMesh
 from gitmesh.app.status.removed_backups import restore_remarks, unsaved_on_node
 from gitmesh.app.status.saved_orphans import resource_names
+from gitmesh.assess.hint import abandon_commands
 from gitmesh.assess.status import format_age
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
@@ -48,18 +48,21 @@ def preview_loss(removal: Removal, plan: LossPlan, published: PublishedMesh) -> 
     """Return the effects of the plan, without changing anything. Raises `CommandError`."""
     warnings, conflicts = check_nodes(removal, published)
     warnings += [
-        *_moves_to_lost_node(removal),
+        *(line for each in plan.returned for line in each.describe()),
+        *(f"{each.id} loses no data if its move from {removal.old} has arrived" for each in plan.unarrived),
+        *_moves_to_lost_node(replace(removal, checkout=plan.revoked)),
+        *describe_old_copies(plan.revoked, plan.restored, plan.services),
         *released_transfers(plan.before.record, removal.old),
         *redundancy_warnings(removal.redundant, removal.new),
         *unsaved_on_node(removal.checkout, removal.old, moving=()),
     ]
     remarks = restore_remarks(removal.checkout, removal.old)
-    losses = [*service_losses(plan, published), *_losses_of_moves(removal, plan, published)]
+    losses = list(service_losses(plan, published))
     preview = RemovalPreview(
         services=[each.id for each in plan.services if each.target != each.id and not each.is_spare],
         losses=with_queues(losses, published.declarations().get(removal.old)),
         left_behind=[*left_behind(removal, remarks), *_uncovered_data(removal, published, remarks)],
-        skipped=sorted(plan.skipped.values()),
+        skipped=sorted((_without_providers(plan) | dict(plan.skipped)).values()),
         credentials=manual_rotations(removal),
         warnings=warnings,
         conflicts=conflicts or list(map(describe_refusal, plan.refusals)),
@@ -105,21 +108,20 @@ def service_losses(plan: LossPlan, published: PublishedMesh) -> Iterator[DataLos
             yield loss
 
 
-def _losses_of_moves(removal: Removal, plan: LossPlan, published: PublishedMesh) -> Iterator[DataLoss]:
-    planned = {each.id for each in plan.services} | plan.skipped.keys()
-    for each in unarrived_data(with_next_record(plan.revoked), removal.old, published):
-        if each.assignment in planned:
-            continue
-        loss = DataLoss(assignment=each.assignment, command=each.command)
-        loss = replace(loss, empty=each.unsaved) if each.is_server else replace(loss, missing=each.unsaved)
-        yield _returning_to(each.point, loss, plan, published) if each.point else loss
+def _without_providers(plan: LossPlan) -> dict[str, str]:
+    """Return a line for each service that stays down because it needs a skipped one."""
+    found = {}
+    for id_, entry in with_next_record(plan.restored).record.assignments.items() if plan.skipped else ():
+        if skipped := sorted(plan.skipped.keys() & entry.providers.values()):
+            found[id_] = f"{id_} needs {', '.join(skipped)}, and returns with it"
+    return found
 
 
 def _returning_to(point: Point, loss: DataLoss, plan: LossPlan, published: PublishedMesh) -> DataLoss:
     """Count the writes until now, because a node may run long after its last report."""
     id_, end, unchanged = loss.assignment, published.now, False
     report = published.last_report(node_of(id_))
-    if plan.before.mesh.assignments[id_].stopped and report and _has_stopped(id_, report):
+    if plan.revoked.mesh.assignments[id_].stopped and report and _has_stopped(id_, report):
         end, unchanged = report.issued, _has_last_writes(point, id_, report)
     age = 0 if unchanged else max(0, end - point.time)
     fallback = bool(point.fallback)
@@ -154,7 +156,8 @@ def _uncovered_data(removal: Removal, published: PublishedMesh, remarks: Mapping
 def _moves_to_lost_node(removal: Removal) -> Iterator[str]:
     for each in removal.checkout.record.transfers.values():
         id_, source = each.spec.assignment, node_of(each.spec.writer or "")
-        if node_of(id_) == removal.old and source not in ("", removal.old):
+        is_assigned = node_of(id_) == removal.old and id_ in removal.checkout.mesh.assignments
+        if is_assigned and source not in ("", removal.old):
             yield f"{id_} was moving from {source}, which may have newer data than any restore point"
 
 

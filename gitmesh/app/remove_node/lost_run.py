@@ -9,27 +9,29 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cached_property, partial
 
 from msgspec import field
+from msgspec.structs import replace
 
 from gitmesh.app.checks.stages import describe_refusal
 from gitmesh.app.edits.data_outcomes import DatabaseChoice, advance_steps, dump_advice
-from gitmesh.app.edits.lost_data import LostService
+from gitmesh.app.edits.lost_data import LogFinder, LostService
 from gitmesh.app.edits.lost_logs import LostLogs
+from gitmesh.app.edits.lost_moves import ReturnedMove, moves_to_call_off, open_moves, without_moves
 from gitmesh.app.edits.point_choice import FallbackConsent, choose_point
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.deploy_keys import update_node_keys
 from gitmesh.app.log import warn
 from gitmesh.app.remove_node.commits import RemovalCommit, write_mesh
-from gitmesh.app.remove_node.lost_moves import unarrived_data
 from gitmesh.app.remove_node.lost_plan import LossPlan, plan_loss, with_next_record
 from gitmesh.app.remove_node.lost_preview import check_nodes, manual_rotations, preview_loss, service_losses
 from gitmesh.app.remove_node.plan import RemovalPreview, dns_changes
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.remove_node.run import RemovalRun
 from gitmesh.app.remove_node.vault_logs import read_through_vault
-from gitmesh.app.status.mesh_status import PublishedMesh, fetch_with_reports
+from gitmesh.app.status.mesh_status import PublishedMesh, fetch_with_reports, reported_transfers
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.assess.hint import lost_node_command, recover_commands
+from gitmesh.core.data.writers import ReportedTransfers
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.replicas import copies
@@ -49,6 +51,7 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
     _logs: LostLogs | None = None
     _accepted_offers: set[str] = field(default_factory=set)
     _points: dict[str, Point | None] = field(default_factory=dict)
+    _returned: list[str] = field(default_factory=list)
     _confirmed: Sequence[LostService] | None = None
     """The losses that the operator has accepted in this run."""
 
@@ -62,7 +65,10 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
     def run(self) -> None:
         self._check_is_ordinary()
         self._revoke()
-        plan = self._move_services()
+        self.notes += update_node_keys(self.clone.folder, self.old, revoke=True)
+        self._await_old_node()
+        plan = self._revoke()  # transfers that have ended meanwhile may change the plan
+        self._move_services(plan)
         self._await_services(plan)
 
     def _check_is_ordinary(self) -> Checkout:
@@ -72,17 +78,31 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
         _refuse_roles(Removal(checkout, self.old, ""))
         return checkout
 
-    def _revoke(self) -> None:
+    def _revoke(self) -> LossPlan:
         removal = self._read()
         plan = self._plan(removal)
+        is_proposed = plan.needs_consent and self._commits.find_proposal(RemovalCommit.REVOCATION)
+        if not is_proposed and (plan.needs_consent or self._has_unconfirmed_moves(plan)):
+            plan = self._offer_databases(removal, plan)
+            self.review(preview_loss(removal, plan, self._published))
+            self._check_moves_again(plan)
+            self._confirmed = plan.services
         if plan.needs_consent:
-            if not self._commits.find_proposal(RemovalCommit.REVOCATION):
-                plan = self._offer_databases(removal, plan)
-                self.review(preview_loss(removal, plan, self._published))
-                self._confirmed = plan.services
             self._announce(f"Revoke {self.old}, and rotate its secrets.")
             self._publish(RemovalCommit.REVOCATION, lambda plan: plan.revoked)
-        self.notes += update_node_keys(self.clone.folder, self.old, revoke=True)
+        self._returned += (each.source for each in plan.returned)
+        return plan
+
+    def _has_unconfirmed_moves(self, plan: LossPlan) -> bool:
+        return any(each not in (self._confirmed or ()) for each in plan.unarrived)
+
+    def _check_moves_again(self, plan: LossPlan) -> None:
+        """Refuse to call off a move that the surviving nodes may have finished during the review."""
+        if not plan.returned:
+            return
+        reported = reported_transfers(fetch_with_reports(self.clone.folder, None))
+        if self._moves_to_call_off(self._read(), reported) != plan.returned:
+            raise RefusedError("a move has advanced meanwhile\nrepeat the command to review it")
 
     def _offer_databases(self, removal: Removal, plan: LossPlan) -> LossPlan:
         self.choice.check_names(plan.services)
@@ -90,18 +110,24 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
         self._accepted_offers = self.choice.accepted_offers(plan.services, unchanged)
         return self._plan(removal) if self._accepted_offers else plan
 
-    def _move_services(self) -> LossPlan:
+    def _await_old_node(self) -> None:
+        """Wait until nothing that the old node took part in can still change the data."""
+        if open_moves(self._read().checkout.record, [self.old]):
+            self._announce(f"Wait until the moves of {self.old} have ended.")
+            self.waits.receipts(self.old)
         removal = self._read()
         plan = self._plan(removal)
-        self.notes += advance_steps(plan.services)
         if plan.restored.files != plan.before.files:
             if self._confirmed is None:
                 self._check_nodes_again(removal)
             self._announce(f"Wait until the logins and connections of {self.old} have ended.")
             self.waits.logins_ended(removal.checkout, self.old)
-            self._announce(f"Start the services on {removal.new}, and restore their data.")
+
+    def _move_services(self, plan: LossPlan) -> None:
+        self.notes += advance_steps(plan.services)
+        if plan.restored.files != plan.revoked.files:
+            self._announce(f"Start the services on {self._read().new}, and restore their data.")
             self._publish(RemovalCommit.RESTORATION, lambda plan: plan.restored)
-        return plan
 
     def _check_nodes_again(self, removal: Removal) -> None:
         """Refuse if the old node has come back, or the new one has failed, since an earlier run."""
@@ -119,12 +145,9 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
         self.waits.deployed()
         main = with_next_record(removal.checkout)
         blocked = dict(_blocked_services(main, self.old))
-        for each in unarrived_data(main, self.old, fetch_with_reports(self.clone.folder, None)):
-            problem = f"{each.assignment} lacks {', '.join(each.parts)}, which was on {self.old}"
-            remedy = f"start with empty {', '.join(each.unsaved)}" if each.unsaved else "restore it"
-            blocked[each.assignment] = f"{problem}; to {remedy}: {each.command}"
         blocked |= plan.skipped
-        failed = self.waits.restored({*_affected_services(main, removal.arrived)} - blocked.keys())
+        arrived = {*removal.arrived, *self._returned, *(each.target for each in plan.unarrived)}
+        failed = self.waits.restored({*_affected_services(main, arrived)} - blocked.keys())
         blocked |= failed
         if blocked:
             advice = (line for id_ in failed for line in self._instead_of_log(main, id_))
@@ -137,22 +160,36 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
     def _instead_of_log(self, main: Checkout, id_: str) -> Iterator[str]:
         is_unfinished = main.record.transfers_of(main.record.of(id_).as_)
         if is_unfinished and (request := main.mesh.assignments[id_].restore) and request.logs:
-            points = [*self._reported_points(id_), *self._reported_points(f"{module_of(id_)}@{self.old}")]
+            points = self._reported_points(id_)
             requested = (each for each in points if each.id == request.point)
             yield dump_advice(id_, request.only, next(requested, max(points, default=None)))
 
-    def _plan(self, removal: Removal) -> LossPlan:
+    def _log_finder(self, removal: Removal) -> LogFinder:
+        return lambda id_, point: self._lost_logs(removal).of_service(removal.checkout, id_, point)
+
+    def _moves_to_call_off(self, removal: Removal, reported: ReportedTransfers) -> tuple[ReturnedMove, ...]:
+        before = with_next_record(removal.checkout)
+        return moves_to_call_off(before, [self.old], self._log_finder(removal), reported)
+
+    def _lost_logs(self, removal: Removal) -> LostLogs:
         if self._logs is None:
             self._logs = LostLogs(
                 gone=[self.old],
                 read=partial(read_through_vault, removal.checkout),
                 allows_fallback=self.allows_fallback,
                 fallback_command=f"{lost_node_command(self.old, removal.new)} --allow-fallback",
+                reported=self._reported,
             )
+        return self._logs
+
+    def _plan(self, removal: Removal) -> LossPlan:
+        returned = self._moves_to_call_off(removal, self._reported)
+        reverted = replace(removal, checkout=without_moves(removal.checkout, [self.old], returned))
         return plan_loss(
             removal,
-            lambda id_: self._point_of(removal.checkout, id_),
-            find_logs=partial(self._logs.of_service, removal.checkout),
+            lambda id_: self._point_of(reverted.checkout, id_),
+            find_logs=self._log_finder(reverted),
+            returned=returned,
             wants_latest=lambda id_: id_ in self._accepted_offers or self.choice.is_named(id_),
         )
 
@@ -164,9 +201,16 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
         return self._points[id_]
 
     def _reported_points(self, id_: str) -> Sequence[Point]:
-        report = self._published.last_report(node_of(id_))
-        saved = report.backups.sets.get(id_) if report and report.backups else None
-        return saved.points if saved else ()
+        points = list[Point]()
+        for name in (id_, f"{module_of(id_)}@{self.old}"):  # a new node may not have listed them yet
+            report = self._published.last_report(node_of(name))
+            if not points and report and report.backups and name in report.backups.sets:
+                points += report.backups.sets[name].points
+        return points
+
+    @cached_property
+    def _reported(self) -> ReportedTransfers:
+        return reported_transfers(self._published)
 
     @cached_property
     def _published(self) -> PublishedMesh:
@@ -176,7 +220,11 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
         return self._removal(open_mesh(self.clone.folder, self._commits.update().commit))
 
     def _removal(self, checkout: Checkout) -> Removal:
-        removal = Removal.of(checkout.fetched(), self.old, self.to, is_lost=True)
+        checkout = checkout.fetched()
+        if open_moves(checkout.record, [self.old]):
+            fetch_with_reports(self.clone.folder, None)  # which saves the receipts that no deploy has yet
+            checkout = checkout.fetched()
+        removal = Removal.of(checkout, self.old, self.to, is_lost=True)
         _refuse_roles(removal)
         if not removal.new:
             raise UsageError("--lost needs --to", f"gitmesh node remove {self.old} --to NODE --lost")
@@ -188,7 +236,8 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
             for each in plan.refusals:
                 raise RefusedError(describe_refusal(each))
             is_confirmed = kind is RemovalCommit.REVOCATION and plan.services == self._confirmed
-            if plan.needs_consent and not is_confirmed:
+            is_late = kind is RemovalCommit.RESTORATION and self._has_unconfirmed_moves(plan)
+            if (plan.needs_consent and not is_confirmed) or is_late:
                 raise RefusedError(
                     "main has changed, so the removal would lose other data than you confirmed\n"
                     "repeat the command to review it"

@@ -56,8 +56,8 @@ class DataLoss(Struct, frozen=True, kw_only=True):
     """What an assignment loses with a node: at most `age` seconds of writes after its `point`'s `time`.
 
     `empty` requirements start without data. `missing` ones have no backup, and wait for the operator.
-    An `unchanged` service has been stopped since before its point. One that was moving away from the node
-    stays down until the operator runs `command`. `queues` are the volumes of its own Redis.
+    An `unchanged` service has been stopped since before its point. `queues` are the volumes of its own Redis.
+    `command` is always None, and remains for readers of the JSON.
     With `has_later_database`, `--latest-database` would lose fewer writes.
     """
 

@@ -33,11 +33,12 @@ from gitmesh.app.remove_node.old_machine import OldMachine
 from gitmesh.app.remove_node.plan import RemovalPreview, dns_changes, preview_removal
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.remove_node.role_move import RoleMove
-from gitmesh.app.remove_node.waits import RemovalWaits, abandon_commands
+from gitmesh.app.remove_node.waits import RemovalWaits
 from gitmesh.app.roles.old_nodes import reconnect_script
 from gitmesh.app.roles.seats import GIT, find_holder
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.assess.hint import abandon_commands
 from gitmesh.trust.succession import PENDING_ROOT_PATH
 
 

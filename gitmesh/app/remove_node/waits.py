@@ -9,6 +9,7 @@ from time import monotonic
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.app.edits.lost_moves import with_moves_cancelled
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.site import expect_sites
 from gitmesh.app.remote.access import route_in
@@ -18,12 +19,14 @@ from gitmesh.app.remote.waker import START_DEPLOY
 from gitmesh.app.remove_node.commits import OperatorNeededError, RemovalState
 from gitmesh.app.status.mesh_status import fetch_exposed_secrets, status_reader
 from gitmesh.app.waiting.await_deployment import await_deployment, describe_wait
+from gitmesh.app.waiting.await_moves import await_receipts
 from gitmesh.app.waiting.pushed_change import sites_of, tolerating_earlier_failures
 from gitmesh.app.waiting.sync_rounds import Polling
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.expectation import Expectation
 from gitmesh.assess.gaps import GapKind
+from gitmesh.assess.hint import abandon_commands
 from gitmesh.assess.overview import describe_cause
 from gitmesh.assess.serving import Serving, serving_versions
 from gitmesh.assess.status import MeshStatus
@@ -108,13 +111,22 @@ class RemovalWaits(Struct, frozen=True):
             each.node for each in status.nodes if each.node in nodes and not each.has_accepted(status.seq)
         ]
 
+    def receipts(self, old: str) -> None:
+        self.deployed()
+        if not await_receipts(self.folder, [old], self.minutes, self.on_waiting):
+            raise OperatorNeededError(RemovalState.AWAITS_APPROVAL, _APPROVE)
+
     def logins_ended(self, main: Checkout, old: str) -> None:
         """Wait until the other nodes' servers have ended the logins and sessions of the revoked node."""
         mesh, resolution = main.mesh, main.resolve()[0]
         servers, survivors = {}, set[str]()
+        entries = with_moves_cancelled(main, [old]).record.assignments.items()
+        awaited = {(id_, origin.node) for id_, entry in entries for origin in entry.moving.values()}
         for id_, secret in resolution.secrets.items():
             server = mesh.assignments.get(secret.applier or "")
             is_serving = server and mesh.nodes[server.node].is_member and not server.stopped
+            if server and (server.id, old) in awaited:
+                continue  # it starts empty once this wait ends, and so has no login
             readers = copies(resolution.record, secret.assignment)
             if server and is_serving and old in map(node_of, readers):
                 servers[id_] = server.id
@@ -163,7 +175,8 @@ class RemovalWaits(Struct, frozen=True):
         ]
 
     def _has_transfers(self, node: str | None) -> bool:
-        transfers = open_mesh(self.folder, "HEAD").fetched().record.transfers
+        # A revocation or a new controller would discard a receipt that no deploy has published.
+        transfers = open_mesh(self.folder, "HEAD").fetched().as_published().record.transfers
         return any(node in each.spec.data_nodes for each in transfers.values())
 
     def _has_former_leads(self, node: str | None) -> bool:
@@ -219,8 +232,3 @@ def _lacks_site(verdict: ChangeVerdict) -> bool:
     edges = (verdict.status.copies_of(each.edge) for each in verdict.expected.sites.values())
     is_down = any(all(versions.get(id_) is Serving.NONE for id_ in edge) for edge in edges)
     return is_down or bool(verdict.gaps_of(GapKind.SITE_ERROR, GapKind.EDGE_DOWN))
-
-
-def abandon_commands(old: str, new: str) -> str:
-    """Return the commands that restart services whose handover a lost node can no longer confirm."""
-    return f"gitmesh node revoke {new} --lost --sync; gitmesh node remove {old} --cancel"

@@ -21,7 +21,7 @@ from gitmesh.core.model.mesh import Assignment
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.repo.yaml.edit import drop, put
 from gitmesh.trust.documents import Root, VaultRole
-from gitmesh.vault.handed_secrets import open_handed, seal_handed
+from gitmesh.vault.handed_secrets import open_handed, seal_handed, with_predecessors
 from gitmesh.vault.sops import SopsReadError
 
 GIT, CONTROLLER, VAULT = "mesh-git", "mesh-controller", "mesh-vault"
@@ -65,7 +65,7 @@ def with_role_keys(root: Root, vault: VaultRole | None, controller: str | None) 
 def reencrypt_storage_credential(checkout: Checkout, recovery_key: Path) -> None:
     """Encrypt the credential to the new vault, which needs it for every node that joins later.
 
-    The new file ends the warning that a revoked node knows the value. The vault reports its reuse.
+    The new file names its predecessors, so that the warnings about those who know the value continue.
     """
     path = f"handed/{CREDENTIAL}.yaml"
     if path not in checkout.files:
@@ -77,4 +77,5 @@ def reencrypt_storage_credential(checkout: Checkout, recovery_key: Path) -> None
         warn(f"warning: nodes that join later cannot use {path}: {error}")
         return
     recipients = (root.roles.vault.age, *root.recovery.age)
-    write_changes(checkout, {path: seal_handed(CREDENTIAL, value, recipients)})
+    sealed = with_predecessors(seal_handed(CREDENTIAL, value, recipients), checkout.files[path])
+    write_changes(checkout, {path: sealed})

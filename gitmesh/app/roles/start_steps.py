@@ -183,7 +183,7 @@ def wait_step(first: FirstMachine) -> ShellStep:
 
 
 def bare_repo_steps(first: FirstMachine) -> Iterator[ShellStep]:
-    """Yield steps that create the bare repository and let root push (docs/how-to/bare-repository.md)."""
+    """Yield steps that create the bare repository and let root push (docs/how-to/manual-setup.md)."""
     lines = [
         _CREATE_GIT_USER,
         f"{_AS_GIT} mkdir -p -m 700 {GIT_HOME}/.ssh",

@@ -237,7 +237,7 @@ def _print_next_steps(folder: Path, options: InitOptions) -> None:
         click.echo(f"  git remote add origin {shlex.quote(options.origin)} && git push -u origin main")
         click.echo(f"then create the first keys, as root in a clone on {options.node}:")
         click.echo(f"  {shlex.join(genesis)}")
-        click.echo("on the git host, install the hooks (see `gitmesh help bare-repository`):")
+        click.echo("on the git host, install the hooks (see `gitmesh help manual-setup install-the-hooks`):")
         click.echo(f"  copy {asset('hooks')}/pre-receive and post-receive into the bare repository's hooks")
     else:
         click.echo(

@@ -220,12 +220,11 @@ def _describe_loss(loss: DataLoss) -> Iterator[str]:
     if loss.has_later_database:
         details.append(describe_alternative(loss.assignment))
     effects = {
-        f"returns to {in_utc(loss.time)}, and loses {writes}": loss.point and not details,
+        f"returns to {in_utc(loss.time)}, and loses {writes}": loss.time and not details,
         "uses a fallback point": loss.fallback,
         f"starts empty ({', '.join(loss.empty)})": loss.empty,
         f"has NO BACKUP of {', '.join(loss.missing)}, and waits for your own copy or --fresh": loss.missing,
         f"loses any jobs that wait in its own Redis ({', '.join(loss.queues)})": loss.queues,
-        f"has an unfinished move, so it stays down until you run: {loss.command}": loss.command,
     }
     yield f"{loss.assignment} {'; '.join(text for text, applies in effects.items() if applies)}".rstrip()
     yield from (f"  {line}" for line in details)

@@ -54,7 +54,7 @@ def purge(
     from the node, or the database from its provider. Backups are kept until you purge them with --backups.
     """
     with report_errors_as(form):
-        checkout = open_to_edit(repo, fetch=not done)
+        checkout = open_to_edit(repo, fetch=not done).as_published()
         requested = list(checkout.mesh.purges)
         if done and not orphans:
             raise _missing_id_error(requested)

@@ -226,12 +226,19 @@ def _describe(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
         yield from (f"    {line}" for line in describe_outcomes(data_outcomes(each, int(time.time()))))
         if each.has_later_database:
             yield f"    {describe_alternative(each.id)}"
+        otherwise = plan.if_arrived.get(each.id, each)
+        if otherwise is None or {*each.parts} - {*otherwise.parts}:
+            yield "    data that was moving to a surviving node is kept instead if it has arrived"
+    yield from (f"  {line}" for each in plan.returned for line in each.describe())
+    yield from (f"  {line}" for line in plan.old_copies)
     if plan.survivors:
         yield f"These nodes are kept: {', '.join(plan.survivors)}. If one is gone too, pass --lost NODE."
 
 
 def _next_steps(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
     from gitmesh.app.edits.data_outcomes import advance_steps
+    from gitmesh.app.edits.lost_moves import later_commands
+    from gitmesh.app.workspace.checkout import open_mesh
 
     if plan.gone:
         yield f"point the DNS records of the lost machines to {plan.public}"
@@ -251,7 +258,6 @@ def _next_steps(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
         if each.stranded:
             yield f"gitmesh node replace {node} --on root@HOST  # then push, and restore {each.id}"
         if each.refused:
-            at = f" --at {each.point.id}" if each.point else ""
-            yield f"gitmesh restore {each.target}{at}  # after fixing this: {each.refused}"
+            yield f"{later_commands(each, open_mesh(folder).record)}  # after fixing this: {each.refused}"
         for name in each.missing:
             yield f"gitmesh assign {module} {node} --fresh {name}  # unless you have your own copy"

@@ -41,13 +41,16 @@ if TYPE_CHECKING:
     from gitmesh.host.data.drivers.database import Database, Restored
 
 
-@click.command(epilog="Example: gitmesh restore gitea --at 2027-01-31")
+@click.command(
+    epilog="Example: gitmesh restore gitea --at 2027-01-31", context_settings={"allow_extra_args": True}
+)
 @click.argument("name", shell_complete=completers.service_names)
 @click.argument("file", type=click.Path(allow_dash=True), required=False)
 @click.option(
     "--at",
     metavar="TIME",
-    help="Return to this date or time (UTC unless it has an offset), or to the point with this ID.",
+    help="Return to the point with this ID, or to a date or time such as 2027-01-31, 18:04 or "
+    "'10 minutes ago'. A time is in UTC unless it has an offset.",
 )
 @click.option(
     "--from",
@@ -159,12 +162,10 @@ def restore(
     database server's node with your SSH login.
     """
     with report_errors_as(form):
+        _refuse_stray_words(at, file)
         if loaded:
             repeat_release_jobs(root, access.Target(name, access.Route(access.HERE)), _announce_jobs)
             return
-        if at and file and re.match(r"\d\d?:\d\d", file):
-            quoted = shlex.quote(f"{at} {file}")
-            raise UsageError(f"a time with a space needs quotes, as in --at {quoted}")
         if file is not None or extract is not None:
             reason = "a FILE is loaded, and --extract copies files, at once and without a commit"
             change_options().refuse({"--dry-run": reason, "--pr": reason})
@@ -194,9 +195,10 @@ def restore(
             if source or on:
                 raise UsageError("--database and --on need a FILE")
             from gitmesh.app.backup.restore_point import RestoreOptions
+            from gitmesh.cli.output.times import settle_time
 
             choices = RestoreOptions(
-                at=at,
+                at=settle_time(name, at),
                 only=only,
                 places=places,
                 keep_images=keep_images,
@@ -239,6 +241,15 @@ def restore(
         repeat_release_jobs(root, service, _announce_jobs)
 
 
+def _refuse_stray_words(at: str | None, file: str | None) -> None:
+    context = click.get_current_context()
+    words = [each for each in (at, file, *context.args) if each]
+    if at and file and (re.match(r"\d\d?:\d\d", file) or words[-1] == "ago"):
+        raise UsageError(f"a time with a space needs quotes, as in --at {shlex.quote(' '.join(words))}")
+    if context.args:
+        context.fail(f"Got unexpected extra argument ({' '.join(context.args)})")
+
+
 def _announce_jobs(id_: str) -> None:
     click.echo(f"{id_} repeats its release jobs; `gitmesh status` shows the result", err=True)
 
@@ -251,13 +262,16 @@ def _extract(
 ) -> None:
     from gitmesh.app.backup.unpack import Unpacker
     from gitmesh.cli.output.extraction import describe_progress, print_listing, print_unpacked
+    from gitmesh.cli.output.times import settle_time
 
     if to is None:
-        with read(request) as (extraction, contents):
+        with read(replace(request, at=settle_time(request.name, request.at))) as (extraction, contents):
             print_listing(extraction, contents, form)
         return
     unpacker = Unpacker(to, repr(request))
-    request = replace(request, at=unpacker.done.point or request.at, skip=unpacker.done.items)
+    request = replace(
+        request, at=unpacker.done.point or settle_time(request.name, request.at), skip=unpacker.done.items
+    )
     with read(request) as (extraction, contents), progress_line(command_progress().sample) as show:
         point, path, size = extraction.point.id if extraction.point else "", extraction.path, extraction.size
         destination = unpacker.unpack(
@@ -351,13 +365,21 @@ def _require_consent(chosen: PointRestore, *, yes: bool) -> None:
 
 
 def _describe(chosen: PointRestore) -> Iterator[str]:
+    from gitmesh.cli.output.times import describe_age
+
     kind = "fallback" if chosen.point.fallback else "restore"
     action = f"gets the data of {chosen.copy_of} from" if chosen.copy_of else "returns to"
     origin = "replayed from its server's log" if chosen.logs else f"{kind} point {chosen.point.id}"
     yield f"{chosen.assignment} {action} {chosen.when} ({origin})"
+    yield f"  that was {describe_age(chosen.point.time)}"
     if chosen.is_reassigned:
         yield "  assigns the removed application again, with its last settings"
     yield f"  replaces: {', '.join(chosen.parts)}; the current data is kept until you purge it"
+    if not (chosen.stays_stopped or chosen.is_reassigned or chosen.copy_of or chosen.absent):
+        yield (
+            "  keeps running until the swap, so its new writes end in the replaced data; to avoid that, "
+            f"first run `gitmesh stop {chosen.assignment} --sync`, and restore with --at"
+        )
     yield from (f"  {each}" for each in chosen.notes)
     for name, path in chosen.places.items():
         yield f"  restores {name} to {path}, and uses it there from then on"

@@ -34,16 +34,15 @@ def what_if(node: str | None, repo: Path | None, credentials: Path | None, form:
 
     from gitmesh.app.status.mesh_status import fetch_published
     from gitmesh.app.status.writes_at_risk import writes_at_risk
-    from gitmesh.assess.hint import recover_commands
     from gitmesh.assess.single_points import site_exposures
     from gitmesh.assess.uses import uses_of
-    from gitmesh.assess.what_if import loss_of, private_queues
+    from gitmesh.assess.what_if import private_queues
     from gitmesh.core.model.codec import encode
     from gitmesh.core.model.declaration import stopped_assignments
     from gitmesh.report.status.what_if import as_json, render, render_sites
 
     with report_errors_as(form):
-        published = fetch_published(repo, credentials)
+        published = fetch_published(repo, credentials, mail=["report"] if node else [])
         declared = published.declarations()
         if node is not None and node not in declared:
             raise UsageError(f"no deployed node is named `{node}`{did_you_mean(node, list(declared))}")
@@ -57,11 +56,8 @@ def what_if(node: str | None, repo: Path | None, credentials: Path | None, form:
     if node is None:
         click.echo(json.dumps(document) + "\n" if form == "json" else render_sites(sites, risks), nl=False)
         return
-    counts = [name for name in declared if published.is_active(name)]
-    loss = loss_of(node, counts, published.record, uses, stopped)
+    loss = published.losses([node], uses, stopped)[node]
     loss = replace(loss, kept=[*loss.kept, *private_queues(declared[node].assignments)])
-    if published.record.backups:
-        loss = replace(loss, recover=recover_commands(published.checkout.mesh).get(node, ""))
     click.echo(
         json.dumps(as_json(loss) | document) + "\n" if form == "json" else render(loss, sites, risks),
         nl=False,

@@ -7,6 +7,7 @@
 | `gitea@athens:not-started` | The node lacks the image of the assignment's upgrade. |
 | `shop@athens:removed` | The former replica has stopped. |
 | `shop@athens:no-jobs` | The former lead runs no jobs. |
+| `gitea@athens.data:kept=0` | An old copy is set aside (`core.data.old_copies`). |
 | `o3` | The orphan is deleted. |
 | `o3:saved` | The removed application that left this orphan needs no further restore point. |
 | `t1-5e0c:done` | The transfer has ended (`core.data.receipts`). |
@@ -19,6 +20,7 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from gitmesh.core.data.dataset import NodeConfirms, Purged
+from gitmesh.core.data.old_copies import apply_replacements
 from gitmesh.core.data.receipts import apply_receipts
 from gitmesh.core.data.record_format import orphan_at, read_datasets, read_orphan, write_datasets
 from gitmesh.core.data.removed_backups import backup_purges
@@ -96,4 +98,4 @@ def apply_confirmations(record: Record, facts: Collection[str]) -> Record:
     unsaved = {
         identity: ids for identity, ids in record.final_points.items() if saved_fact(ids[0]) not in facts
     }
-    return apply_receipts(replace(record, final_points=unsaved), facts)
+    return apply_receipts(apply_replacements(replace(record, final_points=unsaved), facts), facts)

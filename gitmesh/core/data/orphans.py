@@ -263,7 +263,8 @@ def purge_warning(record: Record, orphan: Orphan) -> str | None:
             return f"may be the only copy: no deploy has recorded yet that {id_} works at its new location"
         if was_left_by(each, orphan) and each.begun.get(orphan.requirement):
             return (
-                f"may be the only copy: {id_} started with an empty `{orphan.requirement}` because of `fresh`"
+                f"may be the only copy: {id_} once started with an empty `{orphan.requirement}`, "
+                "because of `fresh` or a lost node"
             )
     if _was_unassigned_during_move(record, orphan):
         return (

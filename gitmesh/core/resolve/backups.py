@@ -107,10 +107,6 @@ def dump_password_id(record: Record, id_: str, requirement: str) -> str:
     return f"{id_}.mesh-dump-{len(password_ids(record, id_))}-{requirement[-48:]}"
 
 
-def is_backup_password(secret: str) -> bool:
-    return secret.partition(".")[2].startswith((PASSWORD_PREFIX, "mesh-dump-"))
-
-
 def credential_id(node: str) -> str:
     return f"{MESH_MODULE}@{node}.{CREDENTIAL}"
 

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from gitmesh.core.data.orphans import ReclaimedOrphan, describe_orphan, orphans_of, reclaim_settings
+from gitmesh.core.data.orphans import (
+    ReclaimedOrphan,
+    describe_orphan,
+    orphans_of,
+    reclaim_settings,
+    was_left_by,
+)
 from gitmesh.core.data.removed_backups import backup_purges
 from gitmesh.core.data.unassigned import is_same_path, was_at_other_provider
 from gitmesh.core.model.backup import BACKUP_PURGE_PREFIX, RemovedState
@@ -21,11 +27,16 @@ def check_orphans(
     """Refuse an empty start on or beside an orphan, a move onto foreign data, and invalid purges."""
     yield from _check_ignored_orphans(mesh, before, after, reclaimed)
     for id_, each in reclaimed.items():
-        assignment = mesh.assignments[each.assignment]
-        if assignment.is_fresh(each.requirement) and id_ not in mesh.purges:
+        assignment, entry = mesh.assignments[each.assignment], after.assignments[each.assignment]
+        is_set_aside = each.requirement in entry.replacing and was_left_by(entry, each.orphan)
+        # `fresh` applies once, and a repair leaves it in the file. The data of a later move is not new.
+        is_moving = each.requirement in (*entry.moving, *entry.transferring)
+        is_used = is_moving and each.requirement in entry.fresh
+        starts_empty = assignment.is_fresh(each.requirement) and not is_used
+        if starts_empty and id_ not in mesh.purges and not is_set_aside:
             yield _fresh_on_orphan_refusal(mesh, id_, each)
-        elif id_ not in mesh.purges and _belongs_to_other_identity(after.assignments[each.assignment], each):
-            yield _occupied_target_refusal(mesh, id_, each, after.assignments[each.assignment].as_)
+        elif id_ not in mesh.purges and _belongs_to_other_identity(entry, each):
+            yield _occupied_target_refusal(mesh, id_, each, entry.as_)
     backups = backup_purges(after, RemovedState.PURGING, RemovedState.PURGED)
     for number, id_ in enumerate(mesh.purges):
         # A preview may be closed before any deploy has recorded it.

@@ -121,6 +121,8 @@ class ProvisionResult(Struct):
     not_run: list[str] = field(default_factory=list)
     invalid_answers: set[str] = field(default_factory=set)
     """The requirements whose published answer is withdrawn, so that their consumers wait."""
+    passed: set[str] = field(default_factory=set)
+    """The requirements whose resource the adapter has checked, or has seen unchanged since its last check."""
     timed_out: set[tuple[str, str]] = field(default_factory=set)
     """The entries of `failed` that report a backend timeout."""
     unreached: dict[str, str] = field(default_factory=dict)
@@ -280,6 +282,7 @@ class _Provision(Struct):
         seen = {} if self.inventory is None else observation.observe(adapter, self.backend)
         marks = {as_: each.check_mark(seen[as_]) for each in serving if (as_ := each.consumer.as_) in seen}
         unchanged = {as_ for as_, mark in marks.items() if mark in checked}
+        self.provided.passed.update(each.consumer.to for each in serving if each.consumer.as_ in unchanged)
         changed = [each for each in serving if each.consumer.as_ not in unchanged and not each.lacks_value()]
         for each in serving:
             if each.consumer.as_ in unchanged and (last := each.before.confirms.get(each.consumer.to)):
@@ -474,6 +477,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
                 )
                 self.provision.provided.confirms[consumer.to] = rejection
         else:
+            self.provision.provided.passed.add(consumer.to)
             return consumer.as_ in done or self._is_unchanged()
         return False
 

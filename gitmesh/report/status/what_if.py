@@ -52,11 +52,10 @@ def render(loss: Loss, sites: Sequence[SiteExposure] = (), risks: Sequence[DataA
         ("to restore the node on another machine", replace_steps(loss)),
         (takeover, [] if loss.recover else move_steps(loss)),
     ]
-    is_removable = loss.is_restorable and (loss.stop or loss.copies)
-    if is_removable:
+    if loss.is_removable:
         ways.reverse()
     (first, first_steps), (second, second_steps) = ways
-    planned = [f"gitmesh node remove {loss.node} --to {loss.to}"] if is_removable else []
+    planned = [f"gitmesh node remove {loss.node} --to {loss.to}"] if loss.is_removable else []
     parts = {
         "services that stop": loss.running,
         "services that lose a copy": list(map(str, loss.running_copies)),

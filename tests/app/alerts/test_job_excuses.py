@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.app.alerts import job, probes
-from gitmesh.assess import findings
+from gitmesh.assess import findings, watcher
 from gitmesh.assess.incidents import SETTLING_SECONDS, open_incidents
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.watchlist import GIT, WatchedSite, Watchlist, sites_of
@@ -64,6 +64,18 @@ def alerts(monkeypatch):
     monkeypatch.setattr(probes, "request_page", made.request_page)
     monkeypatch.setattr(probes, "_context", Mock())
     return made
+
+
+@pytest.mark.parametrize("reaches_another", [True, False])
+def test_watcher_doubts_its_own_network_if_it_reaches_no_node(alerts, monkeypatch, reaches_another):
+    watched = Watchlist(nodes={"delphi": "10.7.0.1", "sparta": "10.7.0.2"})
+    monkeypatch.setattr(job, "_read_git", lambda *_: job._Reading(watched))
+    for nodes in ({"delphi": True, "sparta": True}, {"delphi": False, "sparta": reaches_another}):
+        monkeypatch.setattr(job, "probe", Mock(return_value=probes.ProbeResults(nodes, {})))
+        alerts.now += 60
+        alerts.memory = job._observe(Path(), "athens", alerts.memory, relearn=False, lead="delphi")
+    (sighting,) = alerts.memory.sightings.values()
+    assert (watcher._ISOLATED.format("athens") in sighting.finding.text) is not reaches_another
 
 
 @pytest.mark.parametrize("excuse", ["start", "reboot"])

@@ -5,9 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from gitmesh.app.edits.point_choice import choose_point
-from gitmesh.app.remove_node.lost_moves import unarrived_data
 from gitmesh.core.model.backup import Point
-from gitmesh.core.model.transfer import TransferPhase, TransferProgress
 from tests.app.backup_site import NOTES, site  # noqa: F401 - a fixture
 from tests.world import git
 
@@ -34,16 +32,3 @@ def test_a_restore_after_a_reverted_one_replaces_the_data(site):
     assert site.note(NOTES).read_text() == "notes old"
     assert site.run(f"restore {NOTES} --at={site.points(NOTES)[1].id} --yes").exit_code == 0
     assert site.note(NOTES).read_text() == "notes saved"
-
-
-@pytest.mark.real
-def test_data_from_a_lost_node_has_arrived_only_once_its_move_is_committed(site):
-    def has_arrived(phase):
-        report = Mock(
-            transfers=dict.fromkeys(main.record.transfers, TransferProgress(phase=phase)), backups=None
-        )
-        return not list(unarrived_data(main, "athens", Mock(last_report=lambda _: report)))
-
-    site.deploy(f"move {NOTES} delphi", pull=[])
-    main = site.checkout()
-    assert list(filter(has_arrived, TransferPhase)) == ["committed", "promoted", "done"]

@@ -15,6 +15,7 @@ from click.testing import CliRunner
 from gitmesh import __version__
 from gitmesh.app.edits.save_edits import write_changes
 from gitmesh.app.errors import CommandError, RefusedError
+from gitmesh.app.keys.exposure_warnings import status_exposure_warnings
 from gitmesh.app.nodes import remote_enrol
 from gitmesh.app.nodes.preflight import FirstMachine
 from gitmesh.app.recover import plan as planning
@@ -26,12 +27,14 @@ from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.app.roles.seats import CONTROLLER, GIT, take_seat
 from gitmesh.app.services.purge import find_orphans
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.origin import fetch_origin_state
 from gitmesh.cli.main import cli
-from gitmesh.core.model.backup import Point
+from gitmesh.core.model.backup import CREDENTIAL, Point
 from gitmesh.core.resolve.backups import credential_id
 from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.restic import BackupError, BackupStorage
 from gitmesh.trust.secret import Secret
+from gitmesh.vault.handed_secrets import open_handed
 from gitmesh.vault.local_reveal import value_in_use
 from gitmesh.vault.mailbox import BACKUP
 from tests.cli.commands.backup_setup import MODULE, URL, backup, declared, deploy, gitmesh
@@ -249,6 +252,27 @@ def test_surviving_vault_node_takes_over_and_keeps_its_data(mesh: World, seat: s
     assert checkout.mesh.nodes["delphi"].keys.epoch == 1 and not declared(mesh, "delphi").transfers
     assert checkout.record.holders[seat or GIT].endswith("@delphi")
     assert (mesh.root("delphi") / "var/lib/mesh/gitmesh-controller/home").is_dir()
+
+
+def test_a_credential_that_a_revoked_node_knows_stays_a_warning(mesh: World) -> None:
+    def warnings() -> list[str]:
+        with fetch_origin_state(mesh.mesh) as main:
+            return status_exposure_warnings(main)
+
+    assign_seats(mesh, "delphi", CONTROLLER)
+    mesh.write("nodes/athens.yaml", "address: 127.0.0.11\n")
+    mesh.enrol("athens")
+    deploy(mesh)
+    gitmesh(mesh, "node", "revoke", "athens", "--yes")
+    deploy(mesh)
+    mesh.pull("delphi")
+    before = warnings()
+    lose_node(mesh)
+    recover(mesh)
+    assert before and warnings() == before
+    assert open_handed(
+        CREDENTIAL, (mesh.mesh / f"handed/{CREDENTIAL}.yaml").read_bytes(), mesh.folder / "recovery.age"
+    )
 
 
 def test_keys_are_proposed_again_after_a_failed_push_and_new_nodes_can_back_up(mesh: World) -> None:

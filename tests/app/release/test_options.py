@@ -418,9 +418,13 @@ class Fields:
         return self.read(name)
 
 
-@pytest.mark.parametrize("framework", sections("how-to/frameworks.md"))
+FRAMEWORK_RECIPES = sections("how-to/frameworks.md")
+del FRAMEWORK_RECIPES["Deploy Django with a hand-written module"]  # tests/lab/test_releases.py runs it
+
+
+@pytest.mark.parametrize("framework", FRAMEWORK_RECIPES)
 def test_documented_command_delivers_its_variables(shop, framework, monkeypatch):
-    (recipe,) = sections("how-to/frameworks.md")[framework]
+    (recipe,) = FRAMEWORK_RECIPES[framework]
     words = shlex.split(recipe.replace("\\\n", ""))[4:]
     monkeypatch.chdir(shop.folder)
     for each in (word for word in words if word.endswith(".key")):
@@ -429,7 +433,10 @@ def test_documented_command_delivers_its_variables(shop, framework, monkeypatch)
 
     reader = open_mesh(shop.world.mesh).resolve()[0].reader
     fields = {name: Fields(reader, name) for name in ("database", "web")}
-    for container in runs(shop.world, "shop@athens").values():
+    containers = runs(shop.world, "shop@athens").values()
+    paths = [each.health["http"]["path"] for each in containers if each.publish]
+    assert paths == [words[words.index("--health") + 1]]
+    for container in containers:
         for name, expected in {"DATABASE_URL": SECRET, **FRAMEWORK_VARIABLES[framework]}.items():
             if expected is SECRET:
                 assert name in container.env_file and name not in container.env

@@ -10,7 +10,6 @@ from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.remove_node import (
     commits,
     git_host,
-    lost_moves,
     lost_preview,
     lost_run,
     old_machine,
@@ -20,7 +19,6 @@ from gitmesh.app.remove_node import (
 )
 from gitmesh.app.remove_node import removal as removals
 from gitmesh.app.remove_node.commits import OperatorNeededError, RemovalCommit, StageCommits
-from gitmesh.app.remove_node.lost_moves import UnarrivedData
 from gitmesh.app.remove_node.plan import DataLoss
 from gitmesh.app.roles.seats import CONTROLLER, GIT, VAULT
 from gitmesh.core.model.backup import BackupReport, BackupStatus, Point
@@ -333,6 +331,7 @@ def test_the_preview_of_a_loss_names_unsaved_data_and_the_transfers_that_it_affe
     transfers = [transfer(SHOP, "shop@sparta"), transfer("notes@athens", "notes@athens")]
     transfers += [transfer("wiki@sparta", "", [OLD]), transfer("blog@sparta", "", [OLD], cancelled=True)]
     record = state.checkout.record = Mock(transfers=dict(enumerate(transfers)), assignments={})
+    state.checkout.mesh.assignments = {SHOP: Mock(), "notes@athens": Mock()}
     (arriving,), (released,) = (
         lost_preview._moves_to_lost_node(state),
         lost_preview.released_transfers(record, OLD),
@@ -344,28 +343,6 @@ def test_the_preview_of_a_loss_names_unsaved_data_and_the_transfers_that_it_affe
     )
     (unsaved,) = lost_preview._uncovered_data(state, published, {})
     assert f"{SHOP}.cache" in unsaved
-
-
-@pytest.mark.parametrize(
-    ("listed", "saved", "point", "unsaved"),
-    [
-        ({NEW: (OLDER,), OLD: (NEWEST,)}, ["data", "sql"], OLDER, ()),
-        ({NEW: (), OLD: (OLDER, NEWEST)}, ["sql"], NEWEST, ("data",)),
-        ({OLD: (NEWEST,)}, ["other"], None, ("data", "sql")),
-        ({}, [], None, ("data", "sql")),
-    ],
-)
-def test_unarrived_data_starts_empty_only_where_no_point_has_it(monkeypatch, listed, saved, point, unsaved):
-    stub(monkeypatch, lost_moves, saved_data=saved)
-    reports = {
-        name: Mock(backups=BackupReport({f"shop@{name}": BackupStatus(points=each)}))
-        for name, each in listed.items()
-    }
-    found = lost_moves._with_newest_point(
-        Mock(), "shop@sparta", ["data", "sql"], OLD, Mock(last_report=reports.get)
-    )
-    assert (found.point, found.unsaved) == (point, unsaved)
-    assert (found.command.count("--fresh"), "gitmesh restore" in found.command) == (len(unsaved), bool(point))
 
 
 def test_a_lost_nodes_removal_awaits_every_affected_service_and_fails_for_each_that_cannot_run(monkeypatch):
@@ -384,33 +361,39 @@ def test_a_lost_nodes_removal_awaits_every_affected_service_and_fails_for_each_t
         "restored@delphi": entry("restored"),
         "api@delphi": entry("api"),
         "unaffected@delphi": entry("unaffected"),
+        "unarrived@delphi": entry("unarrived"),
+        "returned@delphi": entry("returned"),
         "stranded@athens": entry("stranded"),
         "dependent@delphi": entry("dependent", "postgres@athens"),
     }
     record = Mock(
         assignments=assignments, of=assignments.get, transfers_of=lambda name: [Mock()] * (name == "restored")
     )
-    unarrived = [UnarrivedData("unarrived@sparta", ["data"], (), NEWEST)]
     notes = {
         "dns_changes": [],
         "manual_rotations": [],
-        "fetch_with_reports": None,
         "dumped_requirements": ["sql"],
     }
-    stub(monkeypatch, lost_run, with_next_record=Mock(record=record), unarrived_data=unarrived, **notes)
+    stub(monkeypatch, lost_run, with_next_record=Mock(record=record), **notes)
     state = removal(arrived=["moved@sparta", "preview@sparta", "postgres@sparta", "api@sparta"])
     made = command(monkeypatch, state, lost_run.LostNodeRemoval, consent=Mock())
+    made._returned = ["returned@delphi"]
     made.waits.restored.return_value = {"moved@sparta": "moved@sparta is not running"}
+    plan = Mock(
+        skipped={"skipped@athens": "skipped@athens is skipped"}, unarrived=[Mock(target="unarrived@delphi")]
+    )
     with pytest.raises(CommandError) as raised:
-        made._await_services(Mock(skipped={"skipped@athens": "skipped@athens is skipped"}))
+        made._await_services(plan)
     assert made.waits.restored.call_args.args[0] == {
         "moved@sparta",
         "refilled@delphi",
         "restored@delphi",
+        "unarrived@delphi",
+        "returned@delphi",
         "api@sparta",
     }
     named = {line.split()[0].partition("@")[0] for line in raised.value.message.splitlines()[1:]}
-    assert named == {"moved", "stranded", "dependent", "unarrived", "skipped"}
+    assert named == {"moved", "stranded", "dependent", "skipped"}
 
 
 def test_a_stage_that_a_teammates_push_made_invalid_is_not_written(monkeypatch):
@@ -419,7 +402,7 @@ def test_a_stage_that_a_teammates_push_made_invalid_is_not_written(monkeypatch):
         monkeypatch,
         lost_run.LostNodeRemoval,
         _removal=None,
-        _plan=Mock(refusals=[Mock()], needs_consent=False),
+        _plan=Mock(refusals=[Mock()], needs_consent=False, unarrived=[]),
     )
     monkeypatch.setattr(StageCommits, "publish", lambda _self, _kind, write: write(Mock()))
     made = command(monkeypatch, removal(), lost_run.LostNodeRemoval, consent=Mock())

@@ -20,11 +20,16 @@ from gitmesh.app.recover import plan as recovery
 from gitmesh.app.recover.journal import RecoveryPlan
 from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.app.remote.ssh import HostDownError
-from gitmesh.app.remove_node import lost_run
+from gitmesh.app.remove_node import lost_preview, lost_run
 from gitmesh.app.remove_node.lost_plan import plan_loss, with_next_record
 from gitmesh.app.remove_node.removal import Removal
+from gitmesh.app.status.query import read_status
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.findings import dead_node_findings
+from gitmesh.assess.hint import lost_node_command
 from gitmesh.assess.report_summary import _trusted_conditions
+from gitmesh.assess.watchlist import build_watchlist
+from gitmesh.assess.what_if import losses_of
 from gitmesh.cli.output import data_outcomes as offers
 from gitmesh.core.model.backup import DAY, Point
 from gitmesh.core.model.condition import Condition, Reason, Severity
@@ -32,7 +37,7 @@ from gitmesh.core.model.transfer import LogSelection
 from gitmesh.core.resolve.backups import borrowed_passwords
 from gitmesh.vault.local_reveal import kept_passwords, value_in_use
 from gitmesh.vault.mailbox import BACKUP
-from tests.cli.commands.backup_setup import URL, backup, declared, deploy, gitmesh
+from tests.cli.commands.backup_setup import MODULE, URL, backup, declared, deploy, gitmesh
 from tests.cli.json_output import validated_json
 from tests.world import World, git
 
@@ -286,3 +291,52 @@ def test_merged_server_lends_its_password_until_the_restores_end(tmp_path, monke
     publish(open_mesh(world.mesh))
     assert borrowed not in declared(world, "athens").secrets
     assert kept_passwords(*vault(), "postgres_sparta") == kept
+
+
+@pytest.mark.parametrize(
+    ("state", "to"),
+    [("at-rest", "athens"), ("moving", "athens"), ("path-taken", "delphi"), ("has-servers", "athens")],
+)
+def test_what_if_status_and_the_alert_print_one_complete_repair(tmp_path, monkeypatch, state, to):
+    world = begin(tmp_path)
+    if state == "path-taken":
+        world.write("modules/notes/module.yaml", MODULE)
+        world.write("assignments/athens/notes.yaml", "place: {data: /var/lib/mesh/postgres/data}\n")
+    if state == "moving":
+        assert gitmesh(world, "move", "postgres", "delphi").exit_code == 0
+    for node in ("athens", "delphi") if state == "has-servers" else ():
+        world.write(f"assignments/{node}/postgres.yaml", "{}\n")
+    deploy(world)
+    world.pull("sparta")
+    status = read_status(world.mesh, all_repairs=True).status  # an alert does not wait until it is silent
+    (alert,) = dead_node_findings(
+        build_watchlist(status, open_mesh(world.mesh).mesh, "delphi"), ["sparta"], "delphi"
+    )
+    later, repair = time.time() + 86400, lost_node_command("sparta", to)
+    monkeypatch.setattr(time, "time", lambda: later)
+    printed = (gitmesh(world, *words).output for words in (["what-if", "sparta"], ["status"]))
+    assert [repair in each for each in (*printed, "\n".join(alert.commands))] == [True] * 3
+    assert not removal(open_mesh(world.mesh).fetched(), new=to).skipped
+
+
+def test_repair_avoids_a_silent_node(tmp_path, monkeypatch):
+    world = begin(tmp_path)
+    world.pull("athens")
+    later = time.time() + 86400
+    monkeypatch.setattr(time, "time", lambda: later)
+    assert lost_node_command("sparta", "delphi") in gitmesh(world, "what-if", "sparta").output
+
+
+@pytest.mark.parametrize(
+    ("files", "to"), [(["athens/postgres"], "athens"), (["athens/shop", "sparta/shop"], None)]
+)
+def test_repair_names_only_a_node_that_can_take_every_service(main, files, to):
+    after = with_next_record(main.with_files({f"assignments/{each}.yaml": b"{}\n" for each in files}))
+    losses = losses_of(["sparta"], ["athens", "sparta"], after.record, (), mesh=after.mesh)
+    assert losses["sparta"].repair == lost_node_command("sparta", to)
+
+
+def test_consumers_of_a_skipped_server_are_named_with_it(main):
+    start = with_next_record(main.with_files({"assignments/athens/postgres.yaml": b"environment: staging\n"}))
+    plan = plan_loss(Removal(start, "sparta", "athens"), lambda _: POINT)
+    assert SERVER in plan.skipped and lost_preview._without_providers(plan).keys() >= {GITEA, SHOP}

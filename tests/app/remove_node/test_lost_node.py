@@ -331,23 +331,6 @@ def test_stopped_service_stays_stopped(site):
     assert validated_json("shown", restored)["result"] == site.states()["idle@delphi"] == "stopped"
 
 
-def test_service_that_was_moving_away_is_a_loss_with_a_command(site):
-    world, command = site.world, "gitmesh restore wiki@delphi"
-    run_wikis_on_athens(site, "wiki", "other")
-    assert gitmesh(world, "move", "wiki", "delphi").exit_code == 0
-    deploy(world)
-    site.wait()
-    losses = {each["assignment"]: each for each in site.plan()["losses"]}
-    assert losses["wiki@delphi"]["point"] and losses["wiki@delphi"]["command"] == command
-    assert not losses["other@athens"]["command"]
-
-    done = site.remove()
-    assert done.exit_code == 1 and command in done.stderr, done.output
-    restored = gitmesh(world, *command.split()[1:], "--yes", "--wait=5")
-    assert restored.exit_code == 0, restored.output
-    assert site.file("wiki@delphi").read_text() == site.file("other@delphi").read_text() == "saved"
-
-
 @pytest.mark.soak
 def test_removed_service_returns_on_the_successor(site):
     world = site.world

@@ -11,14 +11,13 @@ import pytest
 from gitmesh import __version__
 from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.app.remote.ssh import HostDownError, LoginRejectedError
-from gitmesh.app.remove_node.lost_moves import unarrived_data
 from gitmesh.app.remove_node.lost_plan import plan_loss
 from gitmesh.app.remove_node.lost_run import LostNodeRemoval
 from gitmesh.app.remove_node.plan import _move_conflicts
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.remove_node.waits import RemovalWaits
-from gitmesh.app.status.mesh_status import fetch_with_reports
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.hint import abandon_commands
 from gitmesh.assess.missing_data import with_restore_advice
 from gitmesh.assess.notices import problems_in
 from gitmesh.assess.overview import Overview
@@ -125,6 +124,8 @@ def test_planned_move_to_the_lost_node_is_cancelled_first(world):
     deploy(world)
     code, document = run(world, f"{LOST} --dry-run")
     assert code == 3 and "gitmesh node remove delphi --cancel" in document["plan"]["conflicts"][0]
+    first, last = run(world, "gitmesh what-if athens")[1]["move"]
+    assert (first, last) == (abandon_commands("delphi", "athens"), LOST)
 
 
 @pytest.mark.usefixtures("unreachable")
@@ -164,7 +165,7 @@ def test_commands_point_to_the_lost_option(world, monkeypatch):
     assert gitmesh("node", "revoke", "athens", "--repo", world.mesh).exit_code == 0
     deploy(world)
     command = LOST.replace("sparta", "NODE")
-    assert command in run(world, "gitmesh status")[1]["causes"][0]["text"]
+    assert LOST.replace("sparta", "delphi") in run(world, "gitmesh status")[1]["causes"][0]["text"]
     assert run(world, "gitmesh restore gitea")[1]["error"]["command"] == command
 
 
@@ -185,6 +186,7 @@ def test_interruption_and_status_name_the_next_commands(world, monkeypatch):
         ("app@a", {"data": {"node": "b", "location": "/data"}}, None),
         ("sql@a", {}, ["gitmesh assign sql@a --fresh data --sync", "gitmesh restore app@a"]),
         ("new@a", {}, None),
+        ("next@a", {}, None),  # its only database is intact on the server that it is leaving
     ],
 )
 def test_alert_about_missing_data_starts_with_the_restore(subject, moving, expected):
@@ -196,13 +198,16 @@ def test_alert_about_missing_data_starts_with_the_restore(subject, moving, expec
         "app@a": {"as": "app", "moving": moving, **database},
         "sql@a": {"as": "sql", "places": {"data": "/data"}},
         "new@a": {"as": "new"},
+        "next@a": {"as": "next", "places": {"data": "/next"}},
+        "mover@a": {"as": "mover", **database, "providers": {"db": "next@a"}, "transferring": ["db"]},
     }
     saved = BackupStatus(points=(Point(generation=1, time=1, id="12345678"),), due=2)
+    sets = {"app@a": saved, "mover@a": saved, "sql@a": BackupStatus(), "next@a": BackupStatus()}
     node = NodeStatus(
         "a",
         assignments=dict.fromkeys(entries, "failed"),
         conditions=[Condition(subject, Reason.DATA_MISSING, "x" * 300, Severity.FAILED)],
-        backups=BackupReport({"app@a": saved, "sql@a": BackupStatus(), "new@a": BackupStatus(due=2)}),
+        backups=BackupReport({**sets, "new@a": BackupStatus(due=2)}),
     )
     status = with_restore_advice(MeshStatus("m", 1, "", [node]), decode(Record, {"assignments": entries}))
     assert status.restores.get(subject) == expected
@@ -234,8 +239,9 @@ def test_open_final_point_does_not_block_the_removal_of_its_server(world, is_los
 def test_server_that_was_moving_away_is_refilled_by_its_applications(world):
     assert gitmesh("move", "postgres", "delphi", "--repo", world.mesh).exit_code == 0
     deploy(world)
-    found = unarrived_data(open_mesh(world.mesh).fetched(), "sparta", fetch_with_reports(world.mesh, None))
-    assert [each.command for each in found] == [
-        "gitmesh assign postgres@delphi --fresh data --sync",
-        "gitmesh assign gitea@athens --fresh database --sync",  # it has no restore point
-    ]
+    plan = plan_loss(
+        Removal.of(open_mesh(world.mesh).fetched(), "sparta", "athens", is_lost=True), lambda _: None
+    )
+    found = {each.target: (each.fresh, each.missing) for each in plan.unarrived}
+    assert found == {"postgres@delphi": (("data",), ()), "gitea@athens": ((), ("database",))}
+    assert not plan.refusals and not plan.skipped

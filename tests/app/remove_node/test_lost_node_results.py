@@ -1,12 +1,17 @@
 """What `gitmesh node remove --lost` restores, what it announces as lost, and when it must not succeed."""
 
+from unittest.mock import Mock
+
 import pytest
 
+from gitmesh.app.errors import CommandError
+from gitmesh.app.remove_node import lost_run
 from gitmesh.app.remove_node.lost_plan import with_next_record
 from gitmesh.app.remove_node.lost_run import _affected_services
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.host.pull.backups.application_backup import ApplicationBackup
 from tests.app.backup_site import DIARY, NOTES, PREVIEW, SHOP, STAGE, WIKI, site  # noqa: F401 - a fixture
+from tests.cli.commands.database_site import stop_daemons  # noqa: F401 - a fixture
 from tests.vault.rotation.rotation_mesh import SPARTA
 
 # ruff: noqa: F811 - fixtures
@@ -95,11 +100,68 @@ def test_stopped_service_loses_nothing_only_once_its_last_writes_are_saved(site,
     assert (found[NOTES], found[WIKI], found[STAGE]) == ((True, False), (False, True), (False, True))
 
 
-def test_service_that_was_moving_away_gets_a_command_for_its_newest_point(site):
+@pytest.mark.usefixtures("stop_daemons")
+@pytest.mark.parametrize("arrives", [False, True])
+def test_service_that_was_moving_away_is_restored_unless_it_arrives(site, monkeypatch, arrives):
     newest = site.points(NOTES)[-1]
+    site.deploy("move notes@athens delphi", pull=["athens", "delphi", "athens"])
+    assert losses(site)["notes@delphi"]["point"] == newest.id
+    if arrives:  # after the confirmation, but before the revocation is deployed
+        monkeypatch.setattr(lost_run, "update_node_keys", lambda *_, **__: site.world.pull("delphi") and [])
+    removed = site.run(f"{REMOVE} --yes")
+    assert removed.exit_code == 0, removed.output
+    assert site.note("notes@delphi").read_text() == ("notes live" if arrives else "notes saved")
+
+
+def test_resumed_removal_asks_again_about_a_service_that_was_moving_away(site, monkeypatch):
     site.deploy("move notes@athens delphi", pull=[])
-    loss = losses(site)["notes@delphi"]
-    assert (loss["point"], loss["command"]) == (newest.id, "gitmesh restore notes@delphi")
+    site.off = {"athens"}
+    with monkeypatch.context() as patch:
+        patch.setattr(lost_run, "update_node_keys", Mock(side_effect=CommandError("interrupted")))
+        assert site.run(f"{REMOVE} --yes").exit_code == 1
+    assert site.run(REMOVE).exit_code == 2 and not site.main().assignments["notes@delphi"].restore
+    assert site.run(f"{REMOVE} --yes").exit_code == 0
+    assert site.note("notes@delphi").read_text() == "notes saved"
+
+
+@pytest.mark.usefixtures("stop_daemons")
+def test_service_that_was_moving_to_the_lost_node_keeps_its_data_and_path(site):
+    moves = ("move diary athens", "place diary@athens data /srv/diary")
+    site.deploy(*moves, pull=["sparta", "athens", "sparta"])
+    assert "diary@athens" not in losses(site)
+    removed = site.run("node remove athens --to=delphi --lost --yes")
+    assert removed.exit_code == 0, removed.output
+    record = site.checkout().record
+    assert record.of(DIARY).places["data"] == "/var/lib/mesh/diary/data" and not record.of(DIARY).moving
+    assert site.note(DIARY).read_text() == "diary live"
+
+
+@pytest.mark.usefixtures("stop_daemons")
+@pytest.mark.system
+def test_printed_repair_finishes_if_the_lost_node_was_replacing_another(site):
+    site.world.edit("nodes/athens.yaml", ["successor"], "sparta")
+    moves = (f"move {each} sparta" for each in (NOTES, WIKI, STAGE))
+    site.deploy(*moves, pull=["athens", "sparta", "athens"])
+    site.off = {"sparta"}
+    *first, last = "; ".join(site.json("what-if sparta")["move"]).replace("gitmesh ", "").split("; ")
+    outputs = [site.run(f"{each} --yes").output for each in first]
+    removed = site.run(f"{last} --yes")
+    assert site.note("diary@delphi").read_text() == "diary saved", (outputs, removed.output)
+    assert site.note(NOTES).read_text() == "notes live" and NOTES in site.main().assignments
+
+
+def test_skipped_service_is_named_first_and_restored_by_a_later_run(site):
+    site.deploy("place notes@athens data /var/lib/mesh/diary/data", pull=[])
+    site.off = {"athens"}
+    (skipped,) = site.json(f"{REMOVE} --dry-run")["plan"]["skipped"]
+    assert skipped.startswith(NOTES)
+    assert site.run(f"{REMOVE} --yes").exit_code == 1 and site.note("wiki@sparta").read_text() == "wiki saved"
+    repair = site.json("what-if athens")["move"]
+    assert repair == ["gitmesh node remove athens --to delphi --lost"]
+    repeated = site.run(f"{repair[0].removeprefix('gitmesh ')} --yes")
+    assert repeated.exit_code == 0, repeated.output
+    assert site.note("diary@delphi").read_text() == "notes saved"  # which is at that path
+    assert site.note(DIARY).read_text() == "diary live"
 
 
 @pytest.mark.parametrize("problem", ["paused", "leaving", "silent"])

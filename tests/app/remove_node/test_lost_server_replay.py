@@ -5,22 +5,11 @@ import pytest
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.resolve.backups import borrowed_passwords
 from gitmesh.host.pull.backups.mesh_backup import MeshBackup
-from tests.app.logged_site import site  # noqa: F401 - a fixture
+from tests.app.logged_site import REMOVE, lose_server, site  # noqa: F401 - a fixture
 from tests.cli.json_output import validated_json
 
 # ruff: noqa: F811 - fixtures
 pytestmark = [pytest.mark.real, pytest.mark.system, pytest.mark.in_process_git, pytest.mark.rule("G8")]
-REMOVE = "gitmesh node remove sparta --to delphi --lost --yes"
-
-
-def lose_server(site, *, is_merged=False):
-    site.patch.setattr(MeshBackup, "due_times", lambda _: {})
-    site.begin(applications="athens", server="sparta")
-    site.lose("sparta")
-    site.server.stop()
-    if is_merged:
-        site.assign_server("delphi")
-    site.start_server("delphi", "delphi" if is_merged else "sparta")
 
 
 @pytest.mark.parametrize("is_merged", [False, pytest.param(True, marks=pytest.mark.soak)])

@@ -323,8 +323,9 @@ def test_removal_first_records_the_end_of_cancelled_transfers(
     git(world.mesh, "checkout", "HEAD~", "--", f"nodes/{OLD}.yaml")
     world.commit_push()
     checkout, result = Mock(), Mock(is_done=True)
-    checkout.fetched().record.transfers = {"t1": Mock()}
-    checkout.fetched().record.transfers["t1"].spec.data_nodes = {source, NEW}
+    record = checkout.fetched().as_published().record
+    record.transfers = {"t1": Mock()}
+    record.transfers["t1"].spec.data_nodes = {source, NEW}
     result.status.controller = f"gitmesh-controller@{OLD}"
     monkeypatch.setattr(waits, "open_mesh", lambda *_: checkout)
     monkeypatch.setattr(waits, "await_deployment", lambda *_: result)

@@ -223,7 +223,7 @@ def test_mailbox_instructions_include_disabling_actions(tmp_path: Path) -> None:
         "help": gitmesh("init", "--help").output,
     }
     for path in (
-        "docs/reference/forge-settings.md",
+        "docs/how-to/git-hosts.md",
         "mesh-repo-template/mesh.yaml",
         "mesh-repo-template/README.md",
         "schemas/mesh.json",

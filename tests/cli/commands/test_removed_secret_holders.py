@@ -155,7 +155,7 @@ def test_hand_refuses_outdated_trust_root(handing: World) -> None:
     deploy(handing)
     status(handing)
     (handing.mesh / "trust/3.root.json").unlink()
-    assert "git pull" in hand(handing).output
+    assert "origin/main" in hand(handing).output
 
 
 def test_reveal_refuses_operator_pending_removal(world: World) -> None:

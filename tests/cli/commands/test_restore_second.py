@@ -4,6 +4,7 @@ import shutil
 import time
 from contextlib import ExitStack
 from datetime import UTC, datetime
+from pathlib import Path
 
 import pytest
 
@@ -21,7 +22,7 @@ from gitmesh.host.pull.backups.log_backup import LogBackup
 from gitmesh.host.pull.backups.mesh_backup import MeshBackup
 from gitmesh.host.pull.transfers import drivers
 from tests.cli.commands.backup_setup import backup, deploy, gitmesh
-from tests.cli.commands.database_site import postgres_on, secret
+from tests.cli.commands.database_site import postgres_on, secret, stop_daemons  # noqa: F401 - a fixture
 from tests.cli.json_output import validated_json
 from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.backup.logged_server import next_second
@@ -143,6 +144,9 @@ def test_databases_return_to_a_second_and_their_neighbour_loses_nothing(site, mo
         patch.setattr(select_log, "_covered_databases", lambda *_: {"database": log})
         assert site.restore("shop", before, "--keep-images").exit_code == 3  # a gap
         assert site.restore("shop", before - 3600, "--keep-images").exit_code == 3  # not on this server yet
+        log = LogStatus(state=LogState.SAVING, spans=(LogSpan(generation=1, start=1),), unsaved_since=60)
+        unsaved = site.restore("shop", before, "--keep-images", "--dry-run")
+        assert select_log.describe_second(log.unsaved_since) in unsaved.stderr
         patch.setattr(select_log, "healthy_commit_before", lambda *_: "")
         assert site.restore("shop", before - 1).exit_code == 3
     assert git(world.mesh, "rev-parse", "HEAD") == head
@@ -200,3 +204,107 @@ def test_a_replay_that_cannot_work_changes_nothing_and_is_reported(site, monkeyp
     for _ in range(2):
         assert site.pull("sparta").backups.report.logs[SERVER].replayed
     assert len(site.replays.read_text().split()) == 1
+
+
+def present_second(world):
+    """Return a completed second, after aligning the nodes' clock with the real one."""
+    time.sleep(max(0, world.now - time.time()))
+    second = next_second()
+    world.now = int(time.time())
+    return second
+
+
+def pin(site, server, *names):
+    for name in names:
+        site.world.write(f"assignments/athens/{name}.yaml", f"pins: {{database: {server}@sparta}}\n")
+
+
+@pytest.fixture
+def other(site):
+    """A second server, beside the one on which `shop` has its first order."""
+    world, port = site.world, free_port()
+    pin(site, "postgres", "shop", "blog", "wiki")
+    world.write("assignments/sparta/other.yaml", f"module: postgres\nplace: {{sql: {port}}}\n")
+    deploy(world)
+    site.pull("delphi")
+    with postgres_on(world, "sparta", ADDRESS, port, module="other") as other:
+        container = f"{open_mesh(world.mesh).mesh.name}.other.postgres"
+        (world.folder / "containers" / container).write_text(in_postgres(other))
+        with other.log.with_name("data").joinpath("pg_hba.conf").open("a") as rules:
+            rules.write("host replication all all scram-sha-256\n")
+        other.stop()
+        other.start()
+        site.sql("shop", "SET ROLE shop_athens", "CREATE TABLE orders AS SELECT 1 AS id")
+        yield other
+
+
+def test_second_after_a_handover_is_restored_before_the_record_has_it(site, other):
+    def sql(statement):
+        login = ("postgres", secret(site.world, "other@sparta.superuser"), "shop_athens")
+        with PostgresSession(ADDRESS, other.port, *login) as session:
+            return session.run(statement)
+
+    assert not site.settle()
+    pin(site, "other", "shop")
+    deploy(site.world)
+    for _ in range(12):
+        if not [each for node in ("delphi", "sparta", "athens") for each in site.pull(node).conditions]:
+            break
+    sql("INSERT INTO orders VALUES (2)")
+    second = present_second(site.world)
+    sql("INSERT INTO orders VALUES (3)")
+    site.world.pass_time(1)
+    assert not site.settle()
+    assert site.restore("shop", second, "--keep-images").exit_code == 0
+    assert not site.settle() and [id_ for (id_,) in sql("SELECT id FROM orders ORDER BY id")] == [1, 2]
+
+
+@pytest.mark.usefixtures("other")
+def test_second_during_a_move_back_is_not_read_from_the_outdated_copy(site):
+    world = site.world
+    pin(site, "other", "shop")
+    assert not site.settle()
+    away = present_second(world)
+    pin(site, "postgres", "shop")
+    deploy(world)
+    next_second()
+    during = present_second(world)
+    assert not site.settle()
+    site.sql("shop", "INSERT INTO orders VALUES (2)")
+    after = present_second(world)
+    site.sql("shop", "INSERT INTO orders VALUES (3)")
+    exits = [site.restore("shop", each, "--keep-images").exit_code for each in (away, during, after)]
+    assert exits == [3, 3, 0]
+    assert not site.settle() and site.orders("shop") == [1, 2]
+
+
+def test_log_is_replayed_with_the_image_that_brought_an_extension(site, monkeypatch, tmp_path):
+    """The base's image is a copy of this machine's PostgreSQL without `hstore`."""
+    binaries, plain = Path(find_postgres()).resolve(), tmp_path / "plain"
+    shared = Path("/usr/share/postgresql", binaries.parent.name)
+    require((shared / "extension/hstore.control").exists(), "this needs Debian's PostgreSQL")
+    ignored = shutil.ignore_patterns("hstore*", "bitcode", "man")
+    for folder in (binaries.parent, shared):
+        shutil.copytree(folder, plain / folder.relative_to("/"), symlinks=True, ignore=ignored)
+    module = site.world.mesh / "modules/postgres/module.yaml"
+    old = next(each for each in module.read_text().split() if each.startswith("docker.io/library/postgres:"))
+    new = f"docker.io/pgvector/pgvector:0.8.0-pg17@sha256:{'c' * 64}"
+    module.write_text(module.read_text().replace(old, new))
+    assert not site.settle()
+    table = "CREATE TABLE orders AS SELECT 1 AS id, 'a=>1'::hstore AS tags"
+    site.sql("shop", "CREATE EXTENSION hstore", "SET ROLE shop_athens", table)
+    second = present_second(site.world)
+    site.sql("shop", "DELETE FROM orders")
+
+    start, script = replay._start_container, site.replays.with_name("podman")
+    with_extension = script.read_text()
+    without = with_extension.replace(f"PATH={find_postgres()}:", f"PATH={plain}{binaries}:")
+    assert without != with_extension
+
+    def start_in_image(base, folder):
+        script.write_text({old: without, new: with_extension}[base.image])
+        return start(base, folder)
+
+    monkeypatch.setattr(replay, "_start_container", start_in_image)
+    assert site.restore("shop", second, "--keep-images").exit_code == 0
+    assert not site.settle() and site.orders("shop") == [1]

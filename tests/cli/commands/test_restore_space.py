@@ -8,11 +8,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from gitmesh.app.waiting import await_restore
 from gitmesh.app.waiting.await_deployment import await_deployment
+from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer, TransferPhase
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup.batches import Extent
@@ -141,6 +143,17 @@ def test_refused_bucket_names_the_remedy_for_the_full_disk(tmp_path: Path, folde
         check_space(transfer, [SpaceNeed(part, tmp_path / folder, 1 << 60, 1)])
     is_download, message = TRANSFERS in folder, str(raised.value)
     assert (TRANSFERS in message, "place s3@athens data" in message) == (is_download, not is_download)
+
+
+def test_restore_that_only_waits_for_its_turn_is_no_longer_stuck(saved, monkeypatch):
+    restore(saved)
+    saved.deploy()
+    for error, reason in (
+        (OSError("the server is starting"), Reason.TRANSFER_FAILED),
+        (NotYetError("waiting for another replay"), Reason.TRANSFERRING),
+    ):
+        monkeypatch.setattr(PointSource, "extent", Mock(side_effect=error))
+        assert pull(saved) == {reason}
 
 
 @pytest.mark.system

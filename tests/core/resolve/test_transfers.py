@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.assess.what_if import loss_of
+from gitmesh.assess.what_if import losses_of
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.data.orphans import purge_warning
 from gitmesh.core.data.receipts import receipt_of
@@ -116,7 +116,7 @@ def test_one_commit_declares_a_transfer_and_its_receipt_orphans_the_old_copy(fir
 
 
 def test_what_if_counts_the_source_until_the_receipt(first):
-    loss = loss_of("athens", (), deploy(first, MOVE).record, ())
+    loss = losses_of(["athens"], (), deploy(first, MOVE).record, ())["athens"]
     assert [each.requirement for each in loss.kept] == ["data"]
 
 

@@ -40,7 +40,7 @@ from gitmesh.host.providers import sign_in
 from gitmesh.host.providers.login_checks import MissingStampError, authenticate
 from gitmesh.host.providers.provision import ProvisionResult
 from tests.host.adapter_benches import consumer, credential
-from tests.host.apply.test_rollback import RollbackNode
+from tests.host.apply.converging_nodes import RollbackNode
 from tests.host.restore.simulated_containers import MARIADB_CLIENT, in_postgres, simulated_environment
 from tests.host.sample_declaration import ADMIN, DATABASE, DECLARATION, VALUES, with_assignment
 from tests.host.servers import ADMIN as PASSWORD

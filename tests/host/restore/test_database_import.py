@@ -90,7 +90,7 @@ def test_a_container_that_is_gone_counts_as_stopped(runs, is_stopped):
 @pytest.mark.parametrize("kind", SERVERS)
 @pytest.mark.system(except_for=["postgres"])
 def test_dump_for_return_to_compose_names_no_login(kind):
-    page = (PROJECT / "docs/reference/adoption.md").read_text().partition("## Return to Docker")[2]
+    page = (PROJECT / "docs/how-to/adopt-containers.md").read_text().partition("## Return to Docker")[2]
     (command,) = (each for each in code_blocks(page) if f"hellas.{kind}" in each)
     who, ask = consumer(), SERVERS[kind][-1]
     given = credential(who)

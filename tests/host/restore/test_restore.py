@@ -438,7 +438,7 @@ def test_restore_watches_the_data_disk() -> None:
 
 def test_large_rows_and_history_of_mariadb_are_copied() -> None:
     """mariadb-dump needs options for both, and the documentation must use the same options."""
-    page = " ".join((PROJECT / "docs/how-to/own-backups.md").read_text().split())
+    page = " ".join((PROJECT / "docs/how-to/databases.md").read_text().split())
     assert f"mariadb-dump --user=root {WHOLE_MARIADB} --databases" in page
     with restore_bench("mariadb") as it:
         for each in (it.two.old, it.two.new):
@@ -461,7 +461,7 @@ def test_large_rows_and_history_of_mariadb_are_copied() -> None:
         it.ask("DROP TABLE large", made, "INSERT INTO t (n) VALUES (7)", at=it.two.old)
         assert "transaction-precise history" in it.two.copy().stderr
         option = "--loose-dump-history"
-        assert f"`{option}`" in (PROJECT / "docs/reference/databases.md").read_text()
+        assert f"`{option}`" in (PROJECT / "docs/how-to/move-service.md").read_text()
         command = copy_commands("hellas", it.two.specs, APP, origins=it.two.specs[APP].moving)["database"]
         assert it.two.run(command.replace(option, "")).returncode == 0
         assert it.ask("SELECT n FROM t") == [[7]]

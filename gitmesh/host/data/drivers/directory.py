@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import shutil
 import stat
+from collections.abc import Callable
 from fnmatch import fnmatch
 from pathlib import Path
 
@@ -22,6 +23,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.data.drivers.base import NoSpaceError, PartContext, TransferError
 from gitmesh.host.data.drivers.rsync import NOT_DATA, run_to_end
 from gitmesh.host.data.store import expected_in, record_delivery
+from gitmesh.host.fill.result import FilledDirectory
 from gitmesh.host.node.disks import mount_of, rename_range
 from gitmesh.host.node.markers import (
     MARKER,
@@ -199,6 +201,24 @@ class DirectoryTarget(Struct, frozen=True):
                 raise TransferError(f"{shown} cannot be replaced while {name} is mounted in it; unmount it")
 
 
+def set_old_copy_aside(root: RootDir, directory: FilledDirectory, in_use: Callable[[str], bool]) -> list[str]:
+    """Clear the directory of its earlier generation, and return where that is kept. Raises OSError."""
+    location, wanted = directory.location.rstrip("/"), directory.marker
+    found, (beside, inside) = marker_in(root, location), replaced_paths(location, directory.replacing)
+    if found and wanted and found.begun < wanted.begun and replace(found, begun=wanted.begun) == wanted:
+        if in_use(directory.location):
+            raise OSError("holds an old copy that a container still uses; stop that container")
+        for name in (*_data_entries(root, location), *directory.subs):
+            if is_mount_point(root, f"{location}/{name}"):
+                raise OSError(f"cannot be replaced while {name} is mounted in it; unmount it")
+        if is_mount_point(root, location):
+            record_delivery(root, wanted, directory.subs, is_unused=True)  # the copy counts as content
+            _move_entries(root, location, inside)
+        else:
+            root.rename(location, beside)
+    return [path for path in (beside, inside) if root.exists(path)]
+
+
 def staging_path(location: str, name: str, *, is_inside: bool) -> str:
     """Return the folder `name` for incoming data: beside a directory, or inside a mount point."""
     return f"{location}{'/.gitmesh' * is_inside}.staging-{name}"
@@ -214,7 +234,8 @@ def _data_entries(root: RootDir, location: str) -> list[str]:
 
 
 def _move_entries(root: RootDir, source: str, target: str) -> None:
-    for name in _data_entries(root, source):
+    """Move the marker last, so that it shows whether the source has anything left."""
+    for name in sorted(_data_entries(root, source), key=lambda each: each == MARKER):
         if not root.exists(target):
             root.make_directory(target, 0o700)
         root.rename(f"{source}/{name}", f"{target}/{name}")

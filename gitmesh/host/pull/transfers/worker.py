@@ -183,6 +183,10 @@ class _TransferWorker:
             except (BusyError, NotYetError) as why:
                 joint_cutover.withhold_stop(self._root, self._executor.journal)
                 self._note(str(why))
+                if isinstance(why, NotYetError) and self._is_downloading:
+                    self._executor.record(
+                        error=""
+                    )  # the last error is outdated, and this wait can last hours
                 delay = _POLL_SECONDS
             except Exception as error:  # whatever went wrong, the application must not stay stopped
                 joint_cutover.withhold_stop(self._root, self._executor.journal)
@@ -341,7 +345,10 @@ class _TransferWorker:
         is_late = self._clock() - self._executor.journal.started > handover.SILENT_SECONDS
         joined = {name for name, each in self._peers.items() if each.attempt == self._own.attempt}
         absent = [each for each in step.nodes if each in step.silent or (is_late and each not in joined)]
-        self._executor.record(error=f"{', '.join(absent)} is paused or not reporting" * bool(absent))
+        why = (
+            f"{each} is paused or not reporting (if it is lost: gitmesh what-if {each})" for each in absent
+        )
+        self._executor.record(error="; ".join(why))
         everyone = (self._own, *(self._peers.get(each) for each in step.nodes), *self._peers.values())
         if not absent and all(has_reached(each, Phase.READY) for each in everyone):
             return self._quick_poll()
