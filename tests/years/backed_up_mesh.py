@@ -28,7 +28,7 @@ from gitmesh.app.remote.ssh import HostDownError
 from gitmesh.app.remote.waker import Waker
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.main import cli
-from gitmesh.deploy.run import Controller
+from gitmesh.deploy.run import Controller, DeployResult
 from gitmesh.host.backup import dumps
 from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.state import BackupTask
@@ -64,23 +64,31 @@ class BackedUpMesh(OperatedMesh):
 
     def begin(self, stack: ExitStack) -> None:
         """Start the servers and the storage, and take the first backups."""
-        patch, folder = stack.enter_context(pytest.MonkeyPatch.context()), self.world.folder
-        self._patch = patch
-        stack.callback(self.end)
-        self._replace_machines(patch)
-        use_cheap_keys(patch, folder / "storage")
-        patch.setenv("RESTIC_REST_USERNAME", USER)
-        patch.setenv("RESTIC_REST_PASSWORD", PASSWORD)
-        root = self.world.root(VAULT)
-        for key in (root / CONTROLLER_KEY, *root.rglob("root.key"), *root.rglob("recovery.age")):
-            key.rename(folder / key.name)
-        self.storage = stack.enter_context(rest_storage(folder / "storage"))
+        self.install(stack)
+        self.take_keys()
+        self.storage = stack.enter_context(rest_storage(self.world.folder / "storage"))
         self.wake()
         for id_ in self.servers:
             self.world.edit(f"assignments/{id_.partition('@')[2]}/postgres.yaml", ["shared"], True)
         self.world.commit_push("Share the servers with staging")
         self.run("backup", "enable", self.storage.url, "--wait=0")
         self.settle()
+
+    def install(self, stack: ExitStack) -> pytest.MonkeyPatch:
+        """Replace the machines until `stack` closes."""
+        patch = self._patch = stack.enter_context(pytest.MonkeyPatch.context())
+        stack.callback(self.end)
+        self._replace_machines(patch)
+        use_cheap_keys(patch, self.world.folder / "storage")
+        patch.setenv("RESTIC_REST_USERNAME", USER)
+        patch.setenv("RESTIC_REST_PASSWORD", PASSWORD)
+        return patch
+
+    def take_keys(self) -> None:
+        """Move the controller's and the operator's keys off the vault's node."""
+        root = self.world.root(VAULT)
+        for key in (root / CONTROLLER_KEY, *root.rglob("root.key"), *root.rglob("recovery.age")):
+            key.rename(self.world.folder / key.name)
 
     def _replace_machines(self, patch: pytest.MonkeyPatch) -> None:
         due_times, dump_command = BackupJob.due_times, dumps._client_command
@@ -196,11 +204,11 @@ class BackedUpMesh(OperatedMesh):
         self._waits = 0
         self._patch.setenv("GIT_COMMITTER_DATE", f"{self.world.now} +0000")
 
-    def back_up(self, id_: str) -> None:
+    def back_up(self, id_: str, **options) -> None:
         """Run `gitmesh backup run` on the service's node."""
         node = id_.partition("@")[2]
         with self._containers_of(node):
-            self.run("backup", "run", id_, f"--root={self.world.root(node)}")
+            self.run("backup", "run", id_, f"--root={self.world.root(node)}", **options)
 
     def merge(self, why: str) -> None:
         """Deploy the clone's changes as they are. No operation here may need a manual fix."""
@@ -208,10 +216,13 @@ class BackedUpMesh(OperatedMesh):
         self.world.commit_push(why)
         self.settle()
 
-    def deploy(self) -> None:
+    def run_controller(self) -> DeployResult:
         world = self.world
         key = read_key(world.folder / Path(CONTROLLER_KEY).name, SigningKey)
-        if refusals := Controller(world.folder / "ci.git", world.origin, key, world.now).deploy().refusals:
+        return Controller(world.folder / "ci.git", world.origin, key, world.now).deploy()
+
+    def deploy(self) -> None:
+        if refusals := self.run_controller().refusals:
             raise StuckError(f"main is refused: {refusals}")
 
     def settle(self) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from gitmesh.core.model.record import Record
 from gitmesh.trust.secret import Secret
-from tests.world import World, git
+from tests.world import NOW, World, git
 from tests.years.operated_mesh import OperatedMesh
 from tests.years.simulated_containers import Addresses, Application
 
@@ -31,9 +31,9 @@ REQUIRES = {
 """An application's requirements, by original name."""
 
 
-def create_world(folder: Path, release: str) -> World:
+def create_world(folder: Path, release: str, now: int = NOW) -> World:
     """Commit two servers and two applications in the format of `release`, without deploying them."""
-    world = World.begin(folder)
+    world = World.begin(folder, now)
     world.edit("mesh.yaml", ["gitmesh"], release)
     shutil.rmtree(world.mesh / "assignments")
     for each in (world.mesh / "modules").iterdir():

@@ -82,7 +82,8 @@ class Ledger:
 
     def running(self, name: str) -> list[Application]:
         """Return the service's containers on the machines that pull, unless a transfer has stopped them."""
-        found = [each for node in self.house.nodes for each in _installed(self.house.world.root(node), name)]
+        roots = map(self.house.world.root, self.house.nodes)
+        found = [each for root in roots for each in installed_copies(root, name)]
         started = (each for each in found if each.assignment in self.house.started.get(each.root.name, ()))
         return [each for each in started if not is_fenced(each.root, each.login().rpartition("_")[0])]
 
@@ -99,7 +100,8 @@ class Ledger:
 
     def lost_writers(self, name: str) -> list[Application]:
         """Return the service's containers on lost machines whose login still works."""
-        return [old for root in self.house.cut_off for old in _installed(root, name) if _can_sign_in(old)]
+        copies = (each for root in self.house.cut_off for each in installed_copies(root, name))
+        return [each for each in copies if _can_sign_in(each)]
 
     def check(self) -> None:
         """Check the writers, the data and the status of a settled mesh."""
@@ -133,7 +135,7 @@ class Ledger:
         return words
 
 
-def _installed(root: Path, name: str) -> Iterator[Application]:
+def installed_copies(root: Path, name: str) -> Iterator[Application]:
     for each in root.glob(f"var/lib/gitmesh/files/{name}@*/app.json"):
         yield Application(root, each.parent.name, "app", "APP__DB__", "APP__KEY__FILE", "/app")
 
