@@ -8,15 +8,40 @@ import sys
 import tempfile
 import time
 from collections import Counter
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from pathlib import Path
+from typing import Any, NamedTuple
 
-from tests.simulation.histories import StoredSchedule, open_violations, play_history, shrink, stored_schedules
-from tests.simulation.machines.machines import Machines, simulated_machines
-from tests.simulation.schedule import generate_schedule
+from tests.simulation import histories, schedule
+from tests.simulation.data import histories as data_histories
+from tests.simulation.data import schedule as data_schedule
+from tests.simulation.data.machines import data_machines
+from tests.simulation.histories import StoredSchedule, open_violations, shrink, stored_schedules
+from tests.simulation.machines.machines import simulated_machines
+
+
+class Kind(NamedTuple):
+    """A kind of history. `folder` has its stored schedules."""
+
+    machines: Callable[[Path], AbstractContextManager]
+    generate: Callable[[int], list[dict]]
+    play: Callable[..., Any]
+    folder: Path
+
+
+_CHANGES = Kind(simulated_machines, schedule.generate_schedule, histories.play_history, histories.SCHEDULES)
+_DATA = Kind(
+    lambda _: data_machines(),
+    data_schedule.generate_schedule,
+    data_histories.play_history,
+    data_histories.SCHEDULES,
+)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
+    parser.add_argument("--data", action="store_true", help="use the histories with databases and backups")
     commands = parser.add_subparsers(dest="command", required=True)
     search = commands.add_parser("search", help="run seeds, and list their violations and the speed")
     search.add_argument("first", type=int)
@@ -26,24 +51,26 @@ def main() -> int:
     store.add_argument("seed", type=int)
     store.add_argument("violation")
     options = parser.parse_args()
+    kind = _DATA if options.data else _CHANGES
     gc.set_threshold(20_000)  # as in pytest
-    with tempfile.TemporaryDirectory() as folder, simulated_machines(Path(folder)) as machines:
+    with tempfile.TemporaryDirectory() as folder, kind.machines(Path(folder)) as machines:
         if options.command == "search":
-            return _search(machines, range(options.first, options.first + options.count))
+            return _search(kind, machines, range(options.first, options.first + options.count))
         if options.command == "store":
-            steps = shrink(machines, generate_schedule(options.seed), options.violation)
-            print(StoredSchedule(f"{options.violation}-{options.seed}", [options.violation], steps).save())
+            steps = shrink(machines, kind.generate(options.seed), options.violation, kind.play)
+            name = f"{options.violation}-{options.seed}"
+            print(StoredSchedule(name, [options.violation], steps).save(kind.folder))
             return 0
-        stored = {each.name: each.steps for each in stored_schedules()}
-        steps = stored.get(options.history) or generate_schedule(int(options.history))
-        print(*play_history(machines, steps).trace, sep="\n")
+        stored = {each.name: each.steps for each in stored_schedules(kind.folder)}
+        steps = stored.get(options.history) or kind.generate(int(options.history))
+        print(*kind.play(machines, steps).trace, sep="\n")
         return 0
 
 
-def _search(machines: Machines, seeds: range) -> int:
-    known, found, counts, began = open_violations(), Counter(), Counter(), time.perf_counter()
+def _search(kind: Kind, machines: object, seeds: range) -> int:
+    known, found, counts, began = open_violations(kind.folder), Counter(), Counter(), time.perf_counter()
     for seed in seeds:
-        scene = play_history(machines, generate_schedule(seed))
+        scene = kind.play(machines, kind.generate(seed))
         violations = {each.name: each for each in reversed(scene.ledger.violations)}
         found.update(violations.keys())
         counts.update(scene.counts)

@@ -22,6 +22,7 @@ from tests.simulation.machines.network import Process
 from tests.simulation.operations import OPERATIONS, Request
 from tests.simulation.oracle import commands, rollbacks
 from tests.simulation.oracle.commands import Ending
+from tests.simulation.oracle.intent import SERVICES
 from tests.simulation.oracle.ledger import Check, Falsehood
 from tests.simulation.oracle.outages import names_outage
 from tests.simulation.oracle.truth import NODES
@@ -88,10 +89,27 @@ def run_judged(scene: Scene, person: str, words: Sequence[str], request: Request
 
 
 def judge_rollback(scene: Scene, service: str, ending: Ending) -> None:
+    if not ending.pushed and _was_overtaken(scene, service, ending):
+        return  # `check_ending` judges its success
     if not ending.pushed:
         rollbacks.check_refusal(scene.ledger, service, ending.base, ending.document, ending.errors)
     elif "rollback" in ending.document:  # an error after the push replaces the document
-        rollbacks.check_rollback(scene.ledger, service, ending.base, ending.pushed, ending.document)
+        rollbacks.check_rollback(
+            scene.ledger,
+            service,
+            ending.base,
+            ending.pushed,
+            ending.document,
+            errors=ending.errors,
+            has_target="--to" in ending.words,
+        )
+
+
+def _was_overtaken(scene: Scene, service: str, ending: Ending) -> bool:
+    """Return whether a teammate's commit has returned the service to the rollback's target meanwhile."""
+    main, stated = scene.ledger.main, ending.document.get("rollback")
+    meanwhile = [each.services[service] for each in main.since(ending.base)[1:]]
+    return bool(stated and ending.wait) and main.find(stated["to"]).services[service] in meanwhile
 
 
 def confirm_pauses(scene: Scene, commit) -> None:
@@ -164,6 +182,14 @@ def _follow_error_advice(scene: Scene, person: str, ending: Ending, request: Req
         scene.ledger.judge(Check.ERROR_ADVICE, f"{ending.claim} and advised `{advice}`", falsehoods)
 
 
+def _with_value(scene: Scene, words: Sequence[str], request: Request) -> Request:
+    """A person who is told to supply a secret types a value that works."""
+    if words[0] != "hand":
+        return request
+    service = next(each for each in SERVICES if words[1].startswith(each))
+    return replace(request, supplied={service: f"licence-advised-{scene.tip.number}"})
+
+
 def follow_advice(scene: Scene, person: str, advice: str, request: Request) -> list[Falsehood]:
     """Run a line of advice, and return why it stopped. A wait that fails is judged by its own claims."""
     for program, *words in split_advice(advice):
@@ -174,7 +200,7 @@ def follow_advice(scene: Scene, person: str, advice: str, request: Request) -> l
                 return [Falsehood("git-fails", f"git answers {error.stderr!r}")]
             scene.follow_main(request.supplied)
         elif program == "gitmesh" and find_command(words)[0] not in READ_ONLY:
-            ending = run_judged(scene, person, words, request)
+            ending = run_judged(scene, person, words, _with_value(scene, words, request))
             message = json.dumps(ending.document) + ending.errors
             is_refused = ending.exit_code and not (ending.pushed or ending.wait)
             if is_refused and not names_outage(scene.ledger, message, ending.moment):

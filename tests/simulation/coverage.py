@@ -9,14 +9,17 @@ READ_ONLY = frozenset(
 )
 """These change nothing."""
 
-_NO_DATA = "The simulated services have no data or backups yet. `tests/years` checks it with real servers."
+WITH_DATA = frozenset(
+    {"backup enable", "backup run", "restore", "recover", "purge", "node remove", "node revoke"}
+)
+"""The histories in `data` run these."""
+
 _MACHINES = "It installs or removes gitmesh on a machine, and the simulated mesh keeps its three nodes."
 _KEYS = "It changes who may sign or decrypt, which no container shows. `tests/trust` checks the rules."
 _WRITES_MODULES = "It writes a module's files, which `edit-image` and `edit-provider` do by hand."
 
 OMITTED = {
-    **dict.fromkeys(("backup enable", "backup run", "restore", "recover", "purge", "place"), _NO_DATA),
-    **dict.fromkeys(("node remove", "node revoke"), f"Its result depends on the node's data. {_NO_DATA}"),
+    "place": "It moves a directory within a node. `tests/years` checks that with data.",
     **dict.fromkeys(("node add", "node accept", "node replace", "node rename", "enrol", "leave"), _MACHINES),
     **dict.fromkeys(
         ("start", "init", "genesis", "demo"), "It creates a mesh, and each history begins with one."

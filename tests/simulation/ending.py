@@ -79,9 +79,10 @@ def _check_advised_reverts(scene: Scene) -> None:
 def _follow_status_advice(scene: Scene) -> None:
     """Run the first command that status suggests for each problem, until it suggests no change.
 
-    A rollback may reach an older configuration that is broken too, so only advice that changes nothing fails.
+    A rollback may reach an older configuration that is broken too, so advice fails only if it changes
+    nothing, or leads in a circle.
     """
-    followed = set()
+    followed, steps = set(), []
     for _ in range(_MAX_ADVICE):
         causes = look_at_status(scene)["causes"]
         suggested = (each["commands"][0] for each in causes if each["commands"])
@@ -99,6 +100,9 @@ def _follow_status_advice(scene: Scene) -> None:
             falsehoods = falsehoods or [
                 Falsehood("no-effect", f"it still says {each!r}") for each in remaining
             ]
+        elif (step := (before.services, scene.tip.services)) in steps and step[0] != step[1]:
+            falsehoods = [*falsehoods, Falsehood("circle", "it has advised the same change before")]
+        steps.append((before.services, scene.tip.services))
         scene.ledger.judge(Check.STATUS_ADVICE, f"status advised `{advice}`", falsehoods)
         _settle(scene, _ROUNDS_TO_FAIL)
 

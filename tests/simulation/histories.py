@@ -18,7 +18,7 @@ from tests.simulation.steps import play_step
 
 SCHEDULES = Path(__file__).with_name("schedules")
 _LISTS = ("before_push", "during", "edits")
-_OPTIONS = ("kill", "git", "no_ssh", "unchecked")
+_OPTIONS = ("kill", "git", "no_ssh", "unchecked", "cut_off")
 
 
 @dataclass(frozen=True)
@@ -30,26 +30,26 @@ class StoredSchedule:
     steps: list[dict]
     open_fault: str = ""
 
-    def save(self) -> Path:
+    def save(self, folder: Path = SCHEDULES) -> Path:
         """Write the file, with one line for each step."""
         steps = ",\n".join(f"    {json.dumps(each)}" for each in self.steps)
         head = (
             f'  "open_fault": {json.dumps(self.open_fault)},\n  "violations": {json.dumps(self.violations)}'
         )
-        file = SCHEDULES / f"{self.name}.json"
+        file = folder / f"{self.name}.json"
         file.write_text(f'{{\n{head},\n  "steps": [\n{steps}\n  ]\n}}\n')
         return file
 
 
-def stored_schedules() -> list[StoredSchedule]:
+def stored_schedules(folder: Path = SCHEDULES) -> list[StoredSchedule]:
     return [
-        StoredSchedule(each.stem, **json.loads(each.read_text())) for each in sorted(SCHEDULES.glob("*.json"))
+        StoredSchedule(each.stem, **json.loads(each.read_text())) for each in sorted(folder.glob("*.json"))
     ]
 
 
-def open_violations() -> set[str]:
+def open_violations(folder: Path = SCHEDULES) -> set[str]:
     """Return the violations that a strict expected failure already shows."""
-    return {name for each in stored_schedules() if each.open_fault for name in each.violations}
+    return {name for each in stored_schedules(folder) if each.open_fault for name in each.violations}
 
 
 class _FoundError(BaseException):
@@ -96,13 +96,15 @@ def has_violation(scene: Scene, name: str) -> bool:
     return any(each.name == name for each in scene.ledger.violations)
 
 
-def shrink(machines: Machines, steps: list[dict], violation: str) -> list[dict]:
+def shrink(
+    machines: Machines, steps: list[dict], violation: str, play: Callable = play_history
+) -> list[dict]:
     """Return a short schedule with the same violation."""
-    scene = play_history(machines, steps, until=violation, with_ending=False)
+    scene = play(machines, steps, until=violation, with_ending=False)
     needs_ending = not has_violation(scene, violation)
 
     def fails(trial: list[dict]) -> bool:
-        scene = play_history(machines, trial, until=violation, with_ending=needs_ending)
+        scene = play(machines, trial, until=violation, with_ending=needs_ending)
         return has_violation(scene, violation)
 
     return shrink_while(steps[: scene.played], fails)

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.health import Health, HealthState
+from gitmesh.core.model.health import Health, HealthState, PageResponse
 from tests.simulation.histories import play_history
 from tests.simulation.machines import containers
 from tests.simulation.machines.machines import Machines
@@ -50,6 +50,15 @@ def report_working_containers_as_failed(patch):
         return failed if filled.containers[name].env.get("TITLE") == "t1" else real(runtime, filled, name)
 
     patch.setattr(containers._Runtime, "health", health)
+
+
+def break_replica_unnoticed(patch):
+    def break_page(each):
+        is_updated = (each.node, each.settings.version) == ("sparta", "1.1")
+        return replace(each, settings=replace(each.settings, version="1.1-errors")) if is_updated else each
+
+    change_started_containers(break_page)(patch)
+    patch.setattr(containers._Runtime, "request_site", lambda *_: PageResponse(200))
 
 
 def change_words(old, *new):
@@ -141,13 +150,7 @@ CASES = {
     ),
     "replica breaks": (
         [command("set-replicas", "shop", ["sparta"]), command("set-image", "shop", "1.1")],
-        change_started_containers(
-            lambda each: (
-                replace(each, settings=replace(each.settings, version="1.1-errors"))
-                if (each.node, each.settings.version) == ("sparta", "1.1")
-                else each
-            )
-        ),
+        break_replica_unnoticed,
         [Check.ROLLOUT, Check.PLANNED_START],
     ),
     "paused node restarts": (

@@ -37,6 +37,7 @@ from tests.forge.mock_forges import TOKEN, running_mock
 from tests.in_process_git import in_process_git
 from tests.in_process_queries import in_process_queries
 from tests.shared_modules import shared_modules
+from tests.simulation.command_line import find_command
 from tests.simulation.machines.clock import START, Clock
 from tests.simulation.machines.containers import Engine, install_engine
 from tests.simulation.machines.mesh import FIRST_SECRET, SUPPLY_SECRETS, write_services
@@ -119,7 +120,8 @@ class Machines:
     def run_gitmesh(self, process: Process, words, stdin: str = ""):
         """Run a command in a person's clone, or on a node."""
         if process.actor in NODES:
-            words = [words[0], f"--root={self.world.root(process.actor)}", *words[1:]]
+            depth = len(find_command(words)[0].split())
+            words = [*words[:depth], f"--root={self.world.root(process.actor)}", *words[depth:]]
         folder = self.world.root(process.actor) if process.actor in NODES else self.clone_of(process.actor)
         with self.network.running(process), chdir(folder):
             return CliRunner().invoke(cli, list(words), input=stdin, catch_exceptions=False)
@@ -263,11 +265,7 @@ class Machines:
 @contextmanager
 def simulated_machines(folder: Path) -> Iterator[Machines]:
     """Build the mesh in `folder`. Until the context ends, gitmesh sees only the simulated world."""
-    for module in pkgutil.walk_packages(gitmesh.__path__, "gitmesh."):
-        if not module.name.endswith("__main__"):
-            importlib.import_module(module.name)  # a later import would keep a replaced function for good
-    gc.collect()
-    gc.freeze()  # the collector would scan all those modules again and again
+    import_gitmesh()
     with ExitStack() as stack:
         forge = stack.enter_context(running_mock("github"))
         for shortcut in (in_process_git, in_process_queries, shared_modules):
@@ -278,6 +276,14 @@ def simulated_machines(folder: Path) -> Iterator[Machines]:
         machines._install(patch)
         machines._create_mesh()
         yield machines
+
+
+def import_gitmesh() -> None:
+    for module in pkgutil.walk_packages(gitmesh.__path__, "gitmesh."):
+        if not module.name.endswith("__main__"):
+            importlib.import_module(module.name)  # a later import would keep a replaced function for good
+    gc.collect()
+    gc.freeze()  # the collector would scan all those modules again and again
 
 
 def _create_home(patch: pytest.MonkeyPatch, home: Path, forge) -> None:

@@ -11,6 +11,7 @@ from tests.simulation.oracle.copies import Copy, Statement
 from tests.simulation.oracle.effects import (
     failures_since,
     has_failed,
+    has_reverted_secret,
     lacks_certificate,
     may_have_caused_failure,
     unmet_intent,
@@ -21,6 +22,7 @@ from tests.simulation.oracle.intent import PREVIEW, SERVICES, Commit
 from tests.simulation.oracle.ledger import Check, Falsehood, Ledger
 from tests.simulation.oracle.outages import names_outage
 from tests.simulation.oracle.status import as_deployed, check_status_facts
+from tests.simulation.oracle.truth import NODES
 
 Wish = Mapping[str, Mapping[str, object]]
 """What a person has asked for: by service, the new values of its `Intent.parts`."""
@@ -92,13 +94,13 @@ def check_ending(ledger: Ledger, ending: Ending, wish: Wish) -> None:
 
 
 def check_restart(ledger: Ledger, ending: Ending) -> None:
-    """Each copy that `restart` lists has started again, and is alive."""
+    """Each copy that `restart` lists has started again and been alive. A pull may follow at once."""
     moments, document = ledger.truth.moments, ending.document
 
     def falsehoods() -> Iterator[Falsehood]:
         for copy in document.get("copies") or [document["assignment"]]:
-            before, after = (moments[each].serving.get(copy) for each in (ending.moment, -1))
-            if after is None or after is before or not after.is_alive:
+            before, *later = (each.serving.get(copy) for each in moments[ending.moment :])
+            if not any(each and each is not before and each.is_alive for each in later):
                 yield Falsehood("not-restarted", f"{copy} has no new, living container")
 
     ledger.judge(Check.RESTART, ending.claim, falsehoods())
@@ -107,20 +109,45 @@ def check_restart(ledger: Ledger, ending: Ending) -> None:
 def _unmet_success(ledger: Ledger, ending: Ending, wish: Wish) -> list[Falsehood]:
     """Each part of a pushed change has been true. Without one, the services are as main asked meanwhile."""
     unverified = ending.wait.get("unverified_sites") or ending.document.get("unverified_sites")
-    if ending.pushed:
-        unmet = list(unmet_parts(ledger, ending.pushed))
+    pushed, main = ending.pushed, ledger.main
+    changed = main.changed_services(pushed) if pushed else []
+    # The nodes cannot report anything new about a commit that only undoes undeployed ones.
+    is_void = changed and all(main.last_deployed_change(each, pushed) is not pushed for each in changed)
+    if pushed and not is_void:
+        unmet = list(unmet_parts(ledger, pushed))
     elif ending.wait:
-        services = SERVICES if ending.words[0] == "sync" else wish
-        commits = ledger.main.since(ending.base)
+        services = changed or (SERVICES if ending.words[0] == "sync" else wish)
+        commits, nodes = main.since(pushed or ending.base), _nodes_answered_for(ledger, ending)
         attempts = [
-            [one for name in services for one in unmet_intent(ledger, each, name, ending.reported)]
+            [
+                one
+                for name in services
+                for one in unmet_intent(ledger, each, name, ending.reported, nodes[name])
+            ]
             for each in commits
         ]
         unmet = attempts[0] if all(attempts) else []
+        if _may_only_warn_about_certificates(ending, wish):
+            unmet = [each for each in unmet if each.kind != "no-certificate"]
     else:
         unmet = []
     # A site that the workstation cannot reach is no failure, if the command says so.
     return [each for each in unmet if not (unverified and each.kind == "no-route")]
+
+
+def _may_only_warn_about_certificates(ending: Ending, wish: Wish) -> bool:
+    """As with a commit, an edit without one answers only for a host name that it asks for."""
+    is_listed = any(each["reason"] == "awaits-certificate" for each in ending.wait["status"]["causes"])
+    asks_for_name = any(each.keys() & {"host", "lead"} for each in wish.values())
+    return is_listed and not (ending.pushed or asks_for_name or ending.words[0] == "sync")
+
+
+def _nodes_answered_for(ledger: Ledger, ending: Ending) -> dict[str, set[str]]:
+    """Like any other commit, one that undoes undeployed ones does not answer for an earlier one's removal."""
+    if ending.pushed is None:
+        return {name: set(NODES) for name in SERVICES}
+    commits = ledger.main.since(ledger.main.parent_of(ending.pushed))
+    return {name: {node for each in commits for node in each.services[name].nodes} for name in SERVICES}
 
 
 def _unfounded_failure(ledger: Ledger, ending: Ending) -> Iterator[Falsehood]:
@@ -143,9 +170,12 @@ def _unfounded_failure(ledger: Ledger, ending: Ending) -> Iterator[Falsehood]:
         return  # it has lost a race with a teammate's edit
     if ending.words[0] in ("restart", "resume") and not (commit or wait) and _lacks_a_copy(ledger, ending):
         return
+    if "with its latest secrets has already failed" in message and _failed_with_other_secret(ledger, ending):
+        return
     broken = {each.service for each in failures_since(ledger, ending.moment)}
     broken.update(name for name in SERVICES if has_failed(ledger, ending.base, name, since=0))
     broken.update(name for name, each in ledger.main.tip.services.items() if lacks_certificate(each))
+    broken.update(name for name in SERVICES if has_reverted_secret(ledger, name, ending.base))
     if ending.words[0] == "sync":
         errors = (each["subject"] for each in wait.get("unmet", ()) if each["kind"] == "site-error")
         broken.update(each for each in errors if was_off(ledger, ending.moment, each))
@@ -153,6 +183,16 @@ def _unfounded_failure(ledger: Ledger, ending: Ending) -> Iterator[Falsehood]:
         yield Falsehood("nothing-failed", f"nothing has failed: {problems}")
     elif commit and ending.words[0] != "sync":  # `sync` answers for the whole mesh
         yield Falsehood("other-service", f"only {sorted(broken)} failed, and not through this change")
+
+
+def _failed_with_other_secret(ledger: Ledger, ending: Ending) -> bool:
+    """Return whether the serving version of the named service has failed with another secret."""
+    serving = ledger.truth.moments[ending.moment].serving
+    for failed in failures_since(ledger, 0):
+        old = serving.get(failed.copy) if failed.service == ending.words[1].partition("@")[0] else None
+        if old and replace(failed.settings, secret=old.settings.secret) == old.settings != failed.settings:
+            return True
+    return False
 
 
 def _lacks_a_copy(ledger: Ledger, ending: Ending) -> bool:
@@ -176,4 +216,6 @@ def _false_facts(ledger: Ledger, ending: Ending) -> Iterator[Falsehood]:
                 and len({each.services[service].lead for each in ledger.main.commits}) > 1
             ):
                 new = {}  # a former lead may keep its old role, with the same settings
+            if serving == "previous" and has_reverted_secret(ledger, service, deployed):
+                new = {}  # the container from before the reverted secret may have outlived it
             yield from _SERVING[serving](replace(copy, since=max(copy.since, ending.reported[node]), new=new))

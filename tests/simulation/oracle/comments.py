@@ -14,6 +14,7 @@ from tests.simulation.oracle.effects import (
     changed_values,
     ever,
     has_new_token,
+    has_reverted_secret,
     has_values,
     may_have_caused_failure,
     served_since,
@@ -57,6 +58,7 @@ def check_comment(ledger: Ledger, commit: Commit, comment: str, reported: Mappin
         ledger.confirmed.setdefault(commit.number, ledger.main.tip.number)
     elif colour == RED:
         _check_blame(ledger, commit, comment, claim)
+        ledger.judge(Check.COMMENT_FACTS, claim, _false_heading(ledger, commit, comment))
     elif colour == SUPERSEDED:
         ledger.judge(Check.SUPERSEDED_COMMENT, claim, why_not_superseded(ledger, commit))
     for id_, row in _ROW.findall(comment) if colour in (GREEN, RED) else ():
@@ -137,6 +139,33 @@ def _has_new_secret(copy: Copy) -> Iterator[Falsehood]:
         yield Falsehood("no-new-secret", f"{copy.id} has no new secret")
 
 
+def _lacks_secret(copy: Copy) -> Iterator[Falsehood]:
+    if not has_reverted_secret(copy.ledger, copy.id.partition("@")[0]):
+        yield Falsehood("nothing-rejected", f"no commit has brought back a secret of {copy.id}")
+
+
+def _lacks_certificate(copy: Copy) -> Iterator[Falsehood]:
+    service = copy.id.partition("@")[0]
+    hosts = {each.services[service].host for each in copy.ledger.main.commits} - {""}
+    if not ever(copy.ledger, copy.since, lambda moment: hosts - moment.certificates):
+        yield Falsehood("has-certificate", f"every name of {service} has a certificate")
+
+
+def _false_heading(ledger: Ledger, commit: Commit, comment: str) -> Iterator[Falsehood]:
+    """A red heading says which services are down, and which still serve their previous version."""
+    heading = comment.partition("### ")[2].partition("\n")[0]
+    for claim in filter(None, heading.partition(": ")[2].split("; ")):
+        service, *nodes = re.findall(r"`([\w-]+)`", claim) or [""]
+        if service not in SERVICES:
+            continue
+        nodes = nodes or {node for each in ledger.main.since(commit) for node in each.services[service].nodes}
+        values = changed_values(ledger, commit, service)
+        copies = [Copy(ledger, f"{service}@{node}", commit.moment, values) for node in nodes]
+        (statement,) = (each for pattern, each in _HEADINGS.items() if re.fullmatch(pattern, claim))
+        falsehoods = [list(statement(each)) for each in copies]
+        yield from falsehoods[0] if all(falsehoods) else ()
+
+
 def _has_copies(copy: Copy, count: int) -> Iterator[Falsehood]:
     service = copy.id.partition("@")[0]
 
@@ -151,8 +180,10 @@ _STATEMENTS: dict[str, Statement] = {
     "live": _is_live,
     "running": _runs,
     r"but its front page answers HTTP 500|is \*\*down\*\*": Copy.is_down,
-    "removed|stopped|no longer runs": Copy.is_gone,
-    "with its new secret": _has_new_secret,
+    "removed|stopped|now is stopped": Copy.is_gone,
+    "with the requested secret": _has_new_secret,
+    "does not have the supplied secret": _lacks_secret,
+    "but it lacks a certificate": _lacks_certificate,
     "runs this change": Copy.runs_change,
     "still serves version `.*`": _runs,
     "still serves the previous version": Copy.serves_previous,
@@ -161,4 +192,9 @@ _STATEMENTS: dict[str, Statement] = {
     "now (has the image .*|is not assigned)": Copy.is_unconfirmed,  # this describes main
     # `_false_row` checks those of these that the nodes decide.
     r"version `.*`|\d+ copies|<https://.*>|preview|in `staging`": Copy.is_unconfirmed,
+}
+_HEADINGS: dict[str, Statement] = {
+    "`.*` is down( on .*)?": Copy.is_down,
+    "`.*` is down without a certificate": _lacks_certificate,
+    "the previous version of `.*` still serves|`.*` still runs": _runs,
 }

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import groupby
 
-from tests.simulation.oracle.intent import Commit, Intent
+from tests.simulation.oracle.intent import PREVIEW, Commit, Intent
 from tests.simulation.oracle.ledger import Falsehood, Ledger
 from tests.simulation.oracle.truth import NO_CERTIFICATE, NODES, Container, Moment
 
@@ -50,7 +50,7 @@ def why_not_run(ledger: Ledger, since: int, copy: str, values: Values) -> Iterat
             if has_failed
             else _never_served(ledger, since, copy, values)
         )
-    elif not any(each.answers for each in alive) and _has_answered_before(ledger, alive[0]):
+    elif not any(each.answers for each in alive) and _has_answered_before(ledger, alive[0], since):
         yield Falsehood("page-fails", f"{described} broke its front page")
 
 
@@ -65,10 +65,23 @@ def _never_served(ledger: Ledger, since: int, copy: str, values: Values) -> Fals
     return Falsehood(kind, f"{copy} never served with {dict(values)}")
 
 
-def _has_answered_before(ledger: Ledger, container: Container) -> bool:
-    """Some APIs answer 500 at their front page. Only a page that has worked there is known to be broken."""
-    earlier = served_since(ledger, 0, container.copy)
+def _has_answered_before(ledger: Ledger, container: Container, since: int) -> bool:
+    """Some APIs answer 500 at their front page. Only a page that has worked there is known to be broken.
+
+    A closed preview leaves nothing behind, so one that is opened again has no past.
+    """
+    opened = _last_removal_of_preview(ledger, container, since) if container.service == PREVIEW else 0
+    earlier = served_since(ledger, opened, container.copy)
     return any(each.answers for each in earlier[: earlier.index(container)])
+
+
+def _last_removal_of_preview(ledger: Ledger, container: Container, since: int) -> int:
+    """Return the moment at which the node had removed the closed preview, or else that of its closing."""
+    commits = (each for each in ledger.main.commits if each.moment <= since)
+    closed = max(each.moment for each in commits if not each.services[PREVIEW].lead)
+    serving = [each.serving.get(container.copy) for each in ledger.truth.moments[closed:]]
+    before = serving[: serving.index(container)]
+    return closed + (before.index(None) if None in before else 0)
 
 
 def why_not_reached(ledger: Ledger, since: int, service: str, host: str) -> Iterator[Falsehood]:
@@ -127,18 +140,25 @@ def has_new_token(ledger: Ledger, since: int, copy: str) -> bool:
 
 
 def unmet_intent(
-    ledger: Ledger, commit: Commit, service: str, reported: Mapping[str, int]
+    ledger: Ledger, commit: Commit, service: str, reported: Mapping[str, int], nodes: Collection[str] = NODES
 ) -> Iterator[Falsehood]:
     """Yield how a service has not been as `commit` asks, since that change and its nodes' last reports."""
-    intent, asked = commit.services[service], ledger.main.last_change(service, commit).moment
-    for node in NODES:
+    intent, asked = commit.services[service], ledger.main.last_deployed_change(service, commit).moment
+    for node in sorted(nodes):
         copy, since = f"{service}@{node}", max(asked, reported[node])
         if node in intent.running_on:
             yield from why_not_run(ledger, since, copy, vars(intent.settings))
-        else:
+        elif _may_exist(ledger, service, node):
             yield from why_not_gone(ledger, since, copy)
     if intent.running_on and intent.host:
         yield from why_not_reached(ledger, asked, service, intent.host)
+
+
+def _may_exist(ledger: Ledger, service: str, node: str) -> bool:
+    """A node that is off cannot start a copy that no commit has placed there, and that it never had."""
+    copy = f"{service}@{node}"
+    is_placed = any(node in each.services[service].nodes for each in ledger.main.commits)
+    return is_placed or ever(ledger, 0, lambda at: copy in {*at.serving, *(each.copy for each in at.spare)})
 
 
 # --- Failure ---
@@ -158,6 +178,15 @@ def was_off(ledger: Ledger, since: int, copy: str) -> bool:
 
 def lacks_certificate(intent: Intent) -> bool:
     return NO_CERTIFICATE in intent.host
+
+
+def has_reverted_secret(ledger: Ledger, service: str, since: Commit | None = None) -> bool:
+    """Return whether main has asked for an earlier supplied secret again, which the vault never accepts."""
+    secrets = [each.services[service].settings.secret for each in ledger.main.commits]
+    changes = [
+        [secret for secret, _ in groupby(filter(None, secrets[: end + 1]))] for end in range(len(secrets))
+    ]
+    return any(each and each[-1] in each[:-1] for each in changes[since.number if since else 0 :])
 
 
 def has_failed(ledger: Ledger, commit: Commit, service: str, *, since: int) -> bool:
@@ -194,7 +223,10 @@ def _moved(old: Commit, new: Commit) -> list[str]:
 
 
 def may_have_caused_failure(ledger: Ledger, commit: Commit, *, or_inherited: bool = True) -> bool:
-    """`or_inherited` also counts a name that already lacked a certificate, because it delays any change."""
+    """`or_inherited` also counts what holds up any change and no revert fixes.
+
+    That is a name that already lacked a certificate, or a secret that the vault rejects.
+    """
     parent = ledger.main.parent_of(commit)
     if commit.is_refused and not parent.is_refused:
         return True
@@ -206,5 +238,7 @@ def may_have_caused_failure(ledger: Ledger, commit: Commit, *, or_inherited: boo
         if bad_names - {"" if or_inherited else parent.services[service].host}:
             return True
         if has_failed(ledger, commit, service, since=commit.moment):
+            return True
+        if or_inherited and has_reverted_secret(ledger, service, commit):
             return True
     return False

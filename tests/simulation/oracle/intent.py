@@ -116,6 +116,13 @@ class Main:
             until = self.parent_of(until)
         return until
 
+    def last_deployed_change(self, service: str, until: Commit) -> Commit:
+        """Like `last_change`, but skip a change and its reversal if no deployment had them."""
+        last = self.last_change(service, until)
+        earlier = [each for each in self.deployed() if each.number < last.number] if last.number else []
+        is_void = earlier and earlier[-1].services[service] == last.services[service]
+        return self.last_deployed_change(service, earlier[-1]) if is_void else last
+
     def deployed(self) -> list[Commit]:
         """Return the commits that the deploy branch names as its sources, oldest first."""
         log = self._repo.walk(self._repo.references["refs/heads/deploy"].target)

@@ -45,7 +45,7 @@ def check_pull(ledger: Ledger, node: str, since: int, *, is_disturbed: bool) -> 
             claim = f"{copy} has started with {new.settings}"
             ledger.judge(Check.PLANNED_START, claim, _unplanned(ledger, None if is_disturbed else old, new))
             if old and old.answers and new.service in _START_FIRST:
-                ledger.judge(Check.ROLLOUT, claim, _exposed_failure(ledger, new))
+                ledger.judge(Check.ROLLOUT, claim, _exposed_failure(ledger, old, new))
 
 
 def check_pause(ledger: Ledger, node: str, since: int, confirmed: Commit | None) -> None:
@@ -82,12 +82,12 @@ def _was_taken_away(ledger: Ledger, container: Container) -> bool:
     return any(container.node not in each.services[container.service].running_on for each in later)
 
 
-def _exposed_failure(ledger: Ledger, new: Container) -> Iterator[Falsehood]:
+def _exposed_failure(ledger: Ledger, old: Container, new: Container) -> Iterator[Falsehood]:
     """A bad release stops at the lead, and a start-first update keeps it from visitors."""
     asked = [each.services[new.service] for each in ledger.main.commits]
     is_lead = any(each.lead == new.node for each in asked if each.settings.public == new.settings.public)
     release = Settings(**new.settings.public)
     if not is_lead and (release.crashes_on("the lead") or release.page_fails):
         yield Falsehood("reaches-replica", "that cannot have worked on its lead")
-    elif new.is_broken:
+    elif new.is_broken and not _was_taken_away(ledger, old):
         yield Falsehood("reaches-visitors", "that is broken, and the container before it worked")

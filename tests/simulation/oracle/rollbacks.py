@@ -13,13 +13,37 @@ from tests.simulation.oracle.outages import names_outage
 _NOT_CHANGES = ("is_stopped", "rotations")
 """A stopped service stays stopped, and a rotation changes no configuration."""
 _REPAIR = re.compile(r"\bgit |\bgitmesh (?!explain|history|list|logs|show|status)| --to ")
+_SECRET_STAYS = re.compile(r"the secret \S+ was replaced, and the vault accepts no older file")
+_MOVE_STAYS = re.compile(r"the move from \w+ stays")
 
 
-def check_rollback(ledger: Ledger, service: str, base: Commit, result: Commit, document: dict) -> None:
-    """Judge the commit `result` of a rollback that was drafted when main was at `base`."""
+def check_rollback(
+    ledger: Ledger,
+    service: str,
+    base: Commit,
+    result: Commit,
+    document: dict,
+    *,
+    has_target: bool,
+    errors: str = "",
+) -> None:
+    """Judge the commit `result` of a rollback that was drafted when main was at `base`.
+
+    A plain rollback must refuse to keep a replaced secret. One whose user gave `--to` may warn instead.
+    It may pass a move only if it says so, and the service did not work before that move either.
+    A provider's `--to` may name the last commit with which a consumer worked, and so undo several changes.
+    """
     if ledger.main.parent_of(result).services[service] == base.services[service]:  # or a teammate was faster
         claim = f"rollback of {service} made commit {result.number}"
-        ledger.judge(Check.ROLLBACK, claim, _falsehoods(ledger, service, result, document["rollback"]))
+        stated = document["rollback"]
+        is_warned = has_target and any(_SECRET_STAYS.match(each) for each in stated["warnings"])
+        is_aimed = has_target and bool(base.services[service].serves)
+        announced = {"secret"} if is_warned else set()
+        before = ledger.main.parent_of(_last_change(ledger, service, base))
+        if _MOVE_STAYS.search(errors) and not _has_served(ledger, service, before):
+            announced |= {"lead", "replicas"}
+        falsehoods = _falsehoods(ledger, service, result, stated, announced, is_aimed=is_aimed)
+        ledger.judge(Check.ROLLBACK, claim, falsehoods)
 
 
 def check_refusal(ledger: Ledger, service: str, base: Commit, document: dict, errors: str) -> None:
@@ -38,9 +62,12 @@ def check_refusal(ledger: Ledger, service: str, base: Commit, document: dict, er
 
 
 def _last_change(ledger: Ledger, service: str, until: Commit) -> Commit:
+    """A change and its reversal are no change if no deployment had them."""
     while until.number and not _changed_parts(ledger, service, until):
         until = ledger.main.parent_of(until)
-    return until
+    earlier = [each for each in ledger.main.deployed() if each.number < until.number]
+    is_void = earlier and earlier[-1].services[service] == until.services[service]
+    return _last_change(ledger, service, earlier[-1]) if is_void else until
 
 
 def _changed_parts(ledger: Ledger, service: str, commit: Commit) -> set[str]:
@@ -48,7 +75,9 @@ def _changed_parts(ledger: Ledger, service: str, commit: Commit) -> set[str]:
     return {*commit.services[service].changed_parts(old)} - {*_NOT_CHANGES}
 
 
-def _falsehoods(ledger: Ledger, service: str, result: Commit, stated: dict) -> Iterator[Falsehood]:
+def _falsehoods(
+    ledger: Ledger, service: str, result: Commit, stated: dict, announced: set[str], *, is_aimed: bool
+) -> Iterator[Falsehood]:
     main, current = ledger.main, ledger.main.parent_of(result)
     before, after = current.services[service], result.services[service]
     last, target = _last_change(ledger, service, current), main.find(stated["to"]).services[service]
@@ -61,9 +90,11 @@ def _falsehoods(ledger: Ledger, service: str, result: Commit, stated: dict) -> I
             yield Falsehood("invented", f"the commit that it names has another {part}")
     # It may go further back if the previous configuration is not known to work, and it may not know.
     previous = main.parent_of(last)
-    may_skip = stated["skipped"] or stated["unconfirmed"] or not _has_served(ledger, service, previous)
+    may_skip = (
+        is_aimed or stated["skipped"] or stated["unconfirmed"] or not _has_served(ledger, service, previous)
+    )
     goal = target if may_skip else previous.services[service]
-    kept = sorted(part for part in due if after.parts[part] != goal.parts[part])
+    kept = sorted(part for part in due - announced if after.parts[part] != goal.parts[part])
     yield from (Falsehood(f"keeps-{part}", f"the {part} of commit {last.number} stays") for part in kept)
     if undone - due and not (kept or may_skip):
         yield Falsehood("too-far", f"it also undoes the earlier {sorted(undone - due)}")
@@ -80,7 +111,8 @@ def _false_statements(ledger: Ledger, service: str, result: Commit, stated: dict
 
 
 def _has_served(ledger: Ledger, service: str, commit: Commit) -> bool:
-    intent, since = commit.services[service], ledger.main.last_change(service, commit).moment
-    was_deployed = any(each.services[service] == intent for each in ledger.main.deployed())
-    served = served_since(ledger, since, f"{service}@{intent.lead}")
+    """A commit that was deployed only together with its successor is no step of the history."""
+    intent, change = commit.services[service], ledger.main.last_change(service, commit)
+    was_deployed = any(change.number <= each.number <= commit.number for each in ledger.main.deployed())
+    served = served_since(ledger, change.moment, f"{service}@{intent.lead}")
     return was_deployed and any(each.answers and each.settings == intent.settings for each in served)

@@ -10,6 +10,7 @@ from tests.simulation.oracle.copies import Copy, Statement
 from tests.simulation.oracle.effects import (
     failures_since,
     has_failed,
+    has_reverted_secret,
     lacks_certificate,
     unmet_intent,
     was_off,
@@ -78,6 +79,8 @@ def _false_failure(ledger: Ledger, cause: dict) -> Iterator[Falsehood]:
         failed.add("main")
     if cause["reason"] == "site-failing" and was_off(ledger, 0, cause["subject"]):
         failed.add(subject)
+    if cause["reason"] == "secret-rejected" and has_reverted_secret(ledger, subject):
+        failed.add(subject)
     if subject not in failed and not names_outage(ledger, json.dumps(cause), 0, or_idle_node=True):
         yield Falsehood("nothing-failed", f"{cause['subject']} has never failed")
 
@@ -116,6 +119,7 @@ def _false_outcome(ledger: Ledger, commit: Commit, entry: dict, *, is_due: bool)
         yield from why_not_run(ledger, since, id_, values)
     elif outcome == "failed":
         has_broken = any(each.service == service for each in failures_since(ledger, since))
+        has_broken |= entry["reason"] == "secret-rejected" and has_reverted_secret(ledger, service, commit)
         if not (has_broken or has_failed(ledger, commit, service, since=since)):
             yield Falsehood("nothing-failed", "it has not failed since")
     else:
