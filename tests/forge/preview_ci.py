@@ -1,4 +1,4 @@
-"""The manual steps of docs/how-to/preview-ci.md on a real Gitea, and an application with pull requests."""
+"""The manual steps of docs/how-to/previews.md on a real Gitea, and an application with pull requests."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ systemctl reset-failed gitmesh.service
 timeout 15 systemctl start gitmesh.service
 """
 
-_BARE_REPO_GUIDE = (PROJECT / "docs/how-to/bare-repository.md").read_text()
+_GUIDE = (PROJECT / "docs/how-to/manual-setup.md").read_text()
 _OPERATOR = """\
 set -e
 ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519
@@ -53,15 +53,13 @@ class LabMesh:
         for machine in self.lab.machines.values():
             machine.shell("install -d -m 0700 ~/.ssh && systemctl --quiet enable --now ssh")
         self._first.shell(_OPERATOR)
-        account = next(each for each in code_blocks(_BARE_REPO_GUIDE) if each.startswith("useradd "))
+        account = next(each for each in code_blocks(_GUIDE) if each.startswith("useradd "))
         self._first.shell(f"set -e\n{account}")
         key = (self._first.home / ".ssh/id_ed25519.pub").read_text()
         for machine in self.lab.machines.values():
             machine.run("tee", "/root/.ssh/authorized_keys", given=key)
         line = next(
-            each
-            for each in code_blocks(_BARE_REPO_GUIDE)
-            if each.startswith('restrict,command="exec git-shell')
+            each for each in code_blocks(_GUIDE) if each.startswith('restrict,command="exec git-shell')
         )
         line = line.replace("ssh-ed25519 AAAA… ada", key.strip())
         self._first.run(
@@ -193,7 +191,7 @@ def use_image(modules: Path, name: str, reference: str) -> None:
 
 def manual_setup_commands() -> list[str]:
     """Return the commands of docs/how-to/manual-setup.md."""
-    return code_blocks((PROJECT / "docs/how-to/manual-setup.md").read_text())[0].splitlines()
+    return next(each for each in code_blocks(_GUIDE) if each.startswith("gitmesh init ")).splitlines()
 
 
 def code_blocks(text: str) -> list[str]:

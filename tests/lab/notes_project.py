@@ -1,4 +1,4 @@
-"""Build the application of docs/how-to/django.md from its code blocks, with `notes_app` added.
+"""Build the application of docs/how-to/frameworks.md from its code blocks, with `notes_app` added.
 
 The lab has no package index, so the stand-in for the Dockerfile's base image already has the requirements.
 """
@@ -16,9 +16,10 @@ from tests.lab.registry import REGISTRY_ADDRESS, push_image
 from tests.real import PROJECT, require
 from tests.recipe_runner import sections
 
-_GUIDE = "how-to/django.md"
+_GUIDE = "how-to/frameworks.md"
 _FILES = dict(re.findall(r"(?ms)^```\w+\n# [./]*(\S+)\n(.*?)^```", (PROJECT / "docs" / _GUIDE).read_text()))
-COMMANDS = sections(_GUIDE) | sections("how-to/own-application.md")
+_BUILD_SCRIPT, DEPLOY_SCRIPT = sections(_GUIDE)["Deploy Django with a hand-written module"]
+COMMANDS = sections("how-to/own-application.md")
 REPOSITORY = f"{REGISTRY_ADDRESS}/example/notes"
 _MODULE = re.sub(r"ghcr\.io|docker\.io", REGISTRY_ADDRESS, _FILES.pop("modules/notes/module.yaml"))
 ((BASE, _PYTHON),) = re.findall(r"FROM (\S+:([\d.]+)\S*)", _FILES["Dockerfile"])
@@ -116,6 +117,6 @@ def build(laptop: Machine, version: int, fault: str = "") -> str:
         file.parent.mkdir(exist_ok=True)
         file.write_text(text)
     image = f"{REPOSITORY}:{version}"
-    (script,) = COMMANDS["Build the image"]
+    script = _BUILD_SCRIPT
     laptop.run("env", "--chdir=/root/notes", f"IMAGE={image}", "sh", "-ec", script, within=600)
     return image

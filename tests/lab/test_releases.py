@@ -1,4 +1,4 @@
-"""Follow django.md and own-application.md under load. No request may fail or reach a bad release.
+"""Follow frameworks.md and own-application.md under load. No request may fail or reach a bad release.
 
 The application runs on Debian 13, and reaches Caddy and PostgreSQL across WireGuard. `./dev soak` also runs
 it beside them on Debian 12, and every change reaches both at once. The tests share state and run in order.
@@ -20,7 +20,7 @@ import pytest
 from gitmesh.assess.notices import TEST_KEY
 from tests.lab.alert_receivers import AlertReceivers
 from tests.lab.lab import Lab
-from tests.lab.notes_project import COMMANDS, build, create_project, module
+from tests.lab.notes_project import COMMANDS, DEPLOY_SCRIPT, build, create_project, module
 from tests.lab.notes_visitors import assert_served, start_visitors, summary, visits
 from tests.lab.quick_start import LAPTOP, SECOND, SERVER, run_on_laptop
 from tests.lab.snapshots import add_second_node, started_mesh
@@ -48,7 +48,7 @@ def deploy_first_version(booted: Lab) -> None:
     laptop.shell(f"echo {booted.addresses[SERVER]} {' '.join(SITES.values())} >> /etc/hosts")
     laptop.shell("mkdir -p ~/example/modules/notes")
     (laptop.home / "example/modules/notes/module.yaml").write_text(module() + REPORT_JOB)
-    run(booted, COMMANDS["Deploy the first version"][0])
+    run(booted, DEPLOY_SCRIPT)
     if SERVER in SITES:
         run(booted, f"gitmesh assign notes@{SERVER} --set web.name={SITES[SERVER]} --sync")
     for site in SITES.values():
