@@ -24,6 +24,8 @@ _COMMAND_NAMES = ("logs", "overview", "rollback", "trust", "upgrade")
 """The pages that are named like a command. Their topics end in `GUIDE_SUFFIX`."""
 _MOVED_PAGES = ("compatibility", "moved-pages")
 
+_MOVED_ROW = re.compile(r"^\| `(docs/\S+)` \| \[[^\]]+\]\(([^)#]+)#?([^)]*)\)", re.MULTILINE)
+"""Matches a moved page's former path, and the path and anchor of the first page to read instead."""
 _INDEX_ENTRY = re.compile(r"- \[(?P<title>.+)\]\((?P<path>[\w./-]+\.md)\)")
 _CODE_BLOCK = r"^ *```.*?^ *```"
 _HEADING = re.compile(rf"{_CODE_BLOCK}|^(?P<level>#+) (?P<title>[^\n]+)", re.MULTILINE | re.DOTALL)
@@ -90,14 +92,23 @@ def topics() -> Mapping[str, HelpTopic]:
 
 
 def find_topic(word: str) -> tuple[HelpTopic, str] | None:
-    """Return the topic and section for `NAME[#SECTION]`, or for a path that an earlier release cites."""
+    """Return the topic and section for `NAME[#SECTION]`, or for an earlier release's path or topic."""
     page, _, section = word.partition("#")
-    if not page.startswith("docs/"):
-        return (topics()[page], section) if page in topics() else None
-    if topic := _topic_at(page.removeprefix("docs/")):
+    is_path = page.startswith("docs/")
+    if topic := _topic_at(page.removeprefix("docs/")) if is_path else topics().get(page):
         return topic, section
     name, table = _MOVED_PAGES
-    return (topics()[name], table) if f"`{page}`" in topics()[name].sections()[table] else None
+    for old, successor, anchor in _MOVED_ROW.findall(topics()[name].sections()[table]):
+        if page == old:
+            return topics()[name], table
+        if posixpath.dirname(old) in ASSETS and page == _topic_name(old):
+            return topics()[_topic_name(successor)], section or anchor
+    return None
+
+
+def _topic_name(path: str) -> str:
+    name = posixpath.basename(path).removesuffix(".md").lower()
+    return name + GUIDE_SUFFIX if name in _COMMAND_NAMES else name
 
 
 def _topic_at(path: str) -> HelpTopic | None:
@@ -113,8 +124,6 @@ def _read_index() -> Iterator[HelpTopic]:
         elif marker == "###":
             group = f"{part}: {text}"
         elif entry := _INDEX_ENTRY.fullmatch(line):
-            folder, file = posixpath.split(entry["path"])
-            name = file.removesuffix(".md").lower()
-            if f"docs/{folder}" in ASSETS or entry["path"] == CHANGELOG:
-                name += GUIDE_SUFFIX if name in _COMMAND_NAMES else ""
-                yield HelpTopic(name, entry["title"], group, entry["path"])
+            path = entry["path"]
+            if f"docs/{posixpath.dirname(path)}" in ASSETS or path == CHANGELOG:
+                yield HelpTopic(_topic_name(path), entry["title"], group, path)

@@ -82,7 +82,7 @@ def test_typo_is_a_usage_error_with_a_suggestion(words, suggestion):
         ("zero downtime", "canary-rollout zero-downtime-releases"),
         ("Zero-Downtime", "canary-rollout zero-downtime-releases"),
         ("how to install security update", "upgrade-guide install-security-updates"),
-        ("firewall rules for a node", "network rules-for-a-nodes-own-firewall"),
+        ("firewall rules for a node", "firewall rules-for-a-nodes-own-firewall"),
     ],
 )
 def test_other_words_search_the_manual(words, first):

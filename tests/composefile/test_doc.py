@@ -1,4 +1,4 @@
-"""The Compose pages match the importer. GITMESH_BLESS=1 updates their generated parts."""
+"""The Compose guide matches the importer. GITMESH_BLESS=1 updates its generated parts."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ from tests.composefile.drafts import AnyImageRegistry, template_mesh
 from tests.real import PROJECT
 
 GUIDE = PROJECT / "docs/how-to/import-compose.md"
-REFERENCE = PROJECT / "docs/reference/compose-support.md"
 
 
 def assert_current(page: Path, pattern: str, expected: str) -> None:
@@ -42,6 +41,6 @@ def test_guide_shows_the_generated_module(
     assert_current(GUIDE, r"(?<=# modules/forge/module.yaml\n).*?(?=```)", module)
 
 
-def test_reference_lists_the_unsupported_keys() -> None:
+def test_guide_lists_the_unsupported_keys() -> None:
     keys = ", ".join(f"`{key}`" for key in sorted(UNSUPPORTED_KEYS))
-    assert_current(REFERENCE, r"(?<=prints any alternative:\n\n)[^\n]*", f"{keys}.")
+    assert_current(GUIDE, r"(?<=prints any alternative:\n\n)[^\n]*", f"{keys}.")

@@ -1,4 +1,4 @@
-"""Run the PostgreSQL scripts of docs/reference/adoption.md against a real server."""
+"""Run the PostgreSQL scripts of docs/how-to/adopt-containers.md against a real server."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_superuser_database_gets_an_unprivileged_owner(folder: Path, superuser: 
     binaries, port = find_postgres() or Path(), free_port()
     server = PostgresServer(binaries, folder / "data", folder / "password", ADDRESS, port, log=folder / "log")
     reached = (f"--host={ADDRESS}", f"--port={server.port}", "--username=gitea", "--set=ON_ERROR_STOP=1")
-    text = (PROJECT / "docs/reference/adoption.md").read_text()
+    text = (PROJECT / "docs/how-to/adopt-containers.md").read_text()
     text = text.replace("/run/secrets/postgres_password_file", f"{folder}/password")
     (script,) = re.findall(r"psql -U gitea gitea <<'END'\n(.*?)^END$", text, re.S | re.M)
     (password_alone,) = re.findall(r"psql -U postgres <<'END'\n(.*?)^END$", text, re.S | re.M)

@@ -15,7 +15,8 @@ from tests.ci.launchers import write_launcher
 from tests.real import PROJECT, require
 from tests.world import World
 
-TEXT = "".join((PROJECT / f"docs/how-to/{page}.md").read_text() for page in ("git-hosts", "bare-repository"))
+HOSTS, SETUP = ((PROJECT / f"docs/how-to/{page}.md").read_text() for page in ("git-hosts", "manual-setup"))
+TEXT = HOSTS + SETUP[SETUP.index("## Install the hooks") :]  # tests/lab runs the earlier sections
 BLOCKS = re.findall(r"^```sh\n(.*?)^```$", TEXT, re.MULTILINE | re.DOTALL)
 
 
@@ -25,7 +26,7 @@ def test_each_command_runs_as_it_is_written(tmp_path: Path) -> None:
     require((Path(sys.executable).parent / "pre-commit").exists(), "pre-commit is not installed")
     world = World.begin(tmp_path)
     shutil.move(world.bare, tmp_path / "hellas.git")
-    shutil.move(world.root("delphi"), tmp_path / "delphi")
+    shutil.copy(world.root("delphi") / "etc/gitmesh/controller/deploy.key", tmp_path)
     (tmp_path / "bin").mkdir()
     write_launcher(tmp_path / "bin")
     environment = {

@@ -3,10 +3,11 @@
 import re
 import shutil
 import subprocess
+from pathlib import Path
 
 import pytest
 
-from gitmesh.explain.manual import find_topic
+from gitmesh.explain.manual import GUIDE_SUFFIX, find_topic
 from tests.real import PROJECT, require
 from tests.years.released_programs import REVISIONS
 from tools import docs_site
@@ -32,8 +33,17 @@ def test_pages_that_a_release_cites_lead_somewhere(release):
     assert [each for each in pages if "development/" not in each and not find_topic(f"docs/{each}")] == []
 
 
+@pytest.mark.parametrize("release", list(REVISIONS)[list(REVISIONS).index("0.5.0") :])
+def test_released_topics_still_open(release):
+    folders = [f"docs/{each}/" for each in ("concepts", "how-to", "reference", "tutorial")]
+    pages = _git("ls-tree", "--name-only", REVISIONS[release], *folders)
+    names = {Path(each).stem for each in pages if each.endswith(".md")}
+    assert names
+    assert [each for each in names if not (find_topic(each) or find_topic(each + GUIDE_SUFFIX))] == []
+
+
 def test_site_redirects_moved_pages_to_the_table(tmp_path):
-    for folder in ("how-to", "reference"):
+    for folder in ("concepts", "how-to", "reference"):
         (tmp_path / folder).mkdir()
     shutil.copy(DOCS / "reference/compatibility.md", tmp_path / "reference")
     docs_site.write_redirects(tmp_path)

@@ -22,7 +22,7 @@ TAGS = (
 
 def test_documented_tag_table_is_correct():
     rows = re.findall(
-        r"^\| `(\S+)` \| `(\S+)` \| `(\S+)` \|$", (PROJECT / "docs/reference/images.md").read_text(), re.M
+        r"^\| `(\S+)` \| `(\S+)` \| `(\S+)` \|$", (PROJECT / "docs/how-to/update-images.md").read_text(), re.M
     )
     assert len(rows) == 6
     assert [(tag, newest(tag, TAGS, major_numbers(tag)), newest(tag, TAGS, 0)) for tag, *_ in rows] == rows

@@ -45,7 +45,7 @@ def blocks() -> Iterator[str]:
         (f"`{node.root}`", "Service data; change with `root` in the node file"),
         (f"`/{home.ETC}`", "The node's keys and [local settings](node-settings.md)"),
         (f"`/{home.HOME}`", "gitmesh's state and git cache"),
-        (f"`/{home.BACKUP_CACHE}`", "Dumps and test restores of [backups](backups.md)"),
+        (f"`/{home.BACKUP_CACHE}`", "Dumps and test restores of [backups](../how-to/backup-restore.md)"),
         (f"`/{units.UNITS}`", "Generated systemd units"),
         (f"`/{units.QUADLETS}`", "Generated Quadlet files, if the node uses Quadlet"),
     ]

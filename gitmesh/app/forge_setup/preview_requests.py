@@ -14,7 +14,7 @@ from gitmesh.trust.anchor import root_chain
 from gitmesh.trust.root import merge_approves
 
 APPLICATION_WORKFLOW = "application-workflow.yml"
-_GUIDE = "`gitmesh help preview-ci`"
+_GUIDE = "`gitmesh help previews deploy-previews-from-ci`"
 _RUNNERS = {"github": "ubuntu-latest", "gitea": "gitmesh-previews"}
 """Labels by forge. On a shared Gitea runner, a job that builds images could read the other jobs' secrets."""
 

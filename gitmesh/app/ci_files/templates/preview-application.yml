@@ -1,4 +1,4 @@
-# Deploys a preview of each pull request, posts its link and closes it afterwards (see `gitmesh help preview-ci`).
+# Deploys a preview of each pull request, posts its link and closes it afterwards (see `gitmesh help previews deploy-previews-from-ci`).
 # Copy this file to .__KIND__/workflows/preview.yml in the application's repository, and check SERVICE and IMAGE.
 # It needs the secrets PREVIEW_TOKEN, REGISTRY_USER and REGISTRY_PASSWORD.
 name: preview
