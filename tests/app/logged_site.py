@@ -36,6 +36,7 @@ from tests.host.restore.simulated_containers import in_postgres, simulated_envir
 from tests.host.servers import free_port
 from tests.real import require
 from tests.world import World, git
+from tests.years.operated_mesh import stop_transfer_daemons
 
 ADDRESSES = {"delphi": "127.0.0.6", "athens": "127.0.0.7", "sparta": "127.0.0.8"}
 REMOVE = "gitmesh node remove sparta --to delphi --lost --yes"
@@ -142,6 +143,7 @@ class LoggedSite:
 
     def lose(self, node):
         self.nodes.remove(node)
+        stop_transfer_daemons(self.world.root(node))
         shutil.rmtree(self.world.root(node))
 
     def damage_log(self):

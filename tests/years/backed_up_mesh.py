@@ -29,10 +29,12 @@ from gitmesh.app.remote.waker import Waker
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.main import cli
 from gitmesh.deploy.run import Controller, DeployResult
+from gitmesh.fsops import RootDir
 from gitmesh.host.backup import dumps
 from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.state import BackupTask
 from gitmesh.host.node.installation import CONTROLLER_KEY
+from gitmesh.host.node.state import APPLIED, StateStore
 from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.trust.keys import SigningKey, read_key
 from tests.host.backup.cheap_keys import use_cheap_keys
@@ -258,7 +260,10 @@ class BackedUpMesh(OperatedMesh):
     def _play(self, node: str, failed: set[str]) -> bool:
         """Also follow the applications, which are installed before their data is ready."""
         files = self.world.root(node).glob("var/lib/gitmesh/files/*/app.json")
-        self.started[node] = {each.parent.name for each in files} - (failed - self.started.get(node, set()))
+        with RootDir(self.world.root(node)) as root:  # a pull that holds a service has no outcome for it
+            applied = StateStore(root).applied().assignments
+        blocked = failed | {id_ for id_, each in applied.items() if each.result != APPLIED}
+        self.started[node] = {each.parent.name for each in files} - (blocked - self.started.get(node, set()))
         return super()._play(node, failed)
 
 

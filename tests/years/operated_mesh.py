@@ -281,6 +281,7 @@ class OperatedMesh:
         self.run("enrol", new, "--renamed", "--root", str(self.world.root(new)))
 
     def _shut_down(self, node: str) -> None:
+        stop_transfer_daemons(self.world.root(node))
         for id_ in [each for each in self.servers if each.endswith(f"@{node}")]:
             self.servers.pop(id_).stop()
 
@@ -418,8 +419,13 @@ class OperatedMesh:
         """Stop the servers, and the daemons of unfinished transfers."""
         for each in self.servers.values():
             each.stop()
-        for home in self.world.folder.glob(f"nodes/*/{VOLATILE}/*/rsync"):
-            rsync.stop_daemon(home)
+        for root in self.world.folder.glob("nodes/*"):
+            stop_transfer_daemons(root)
+
+
+def stop_transfer_daemons(root: Path) -> None:
+    for home in root.glob(f"{VOLATILE}/*/rsync"):
+        rsync.stop_daemon(home)
 
 
 def alternate_name(name: str) -> str:
