@@ -58,6 +58,12 @@ def value_in_use(root: Path, accepted: Mapping[str, bytes], secret: str, back: i
     return values[back]
 
 
+def known_id(root: Path, accepted: Mapping[str, bytes], identity: str) -> str | None:
+    """Return the secret's ID in the vault, which follows a move only once it has pulled that deployment."""
+    _, state = _open_store(root, accepted)
+    return next((id_ for id_, each in state.secrets.items() if str(each.identity) == identity), None)
+
+
 def kept_passwords(root: Path, accepted: Mapping[str, bytes], identity: str) -> KeptPasswords:
     """Return the backup passwords of the removed application `identity`. Raises like `value_in_use`."""
     store, state = _open_store(root, accepted)

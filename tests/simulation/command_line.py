@@ -69,4 +69,4 @@ def split_advice(advice: str) -> list[list[str]]:
     command = advice.partition("  #")[0]
     if _PLACEHOLDER.search(command.replace("HEAD", "")):
         return []
-    return [shlex.split(each) for each in command.split(" && ")]
+    return [shlex.split(each) for each in re.split(" && |; (?=gitmesh )", command)]

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from gitmesh.app.checks.stages import describe_refusal
 from gitmesh.app.edits.lost_data import LostService
 from gitmesh.app.errors import CommandError
-from gitmesh.core.model.refusal import Refusal
+from gitmesh.core.model.refusal import Code, Refusal
 
 RecoveryCheck = Callable[[Sequence[LostService]], Sequence[Refusal]]
 """A function that returns the refusals of the commits that recover the services, or raises `CommandError`."""
@@ -48,4 +48,8 @@ def _problem(check: RecoveryCheck, services: Sequence[LostService]) -> str:
         refusals = check(services)
     except CommandError as error:
         return error.message
+    if refusals and refusals[0].code is Code.TRANSFER_PENDING:
+        return (
+            "another transfer of its data is unfinished"  # the refusal advises waiting, which may never end
+        )
     return describe_refusal(refusals[0]) if refusals else ""

@@ -27,7 +27,7 @@ from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps.fetch import last_accepted
 from gitmesh.host.pull.steps.verify import reopen
-from gitmesh.vault.local_reveal import UnknownSecretError, value_in_use
+from gitmesh.vault.local_reveal import UnknownSecretError, known_id, value_in_use
 from gitmesh.vault.sops import SopsReadError
 
 
@@ -57,7 +57,9 @@ def answer_log_query(root: Path, query: LostLogQuery) -> bytes:
             storage = node_storage(files, spec, bundle.values.secrets[spec.credential].value)
             repositories = []
             for generation in range(query.generation, 0, -1):
-                password = value_in_use(root, bundle.files, f"{query.server}.{PASSWORD_PREFIX}{generation}")
+                name = f"{PASSWORD_PREFIX}{generation}"
+                secret = known_id(root, bundle.files, f"{query.identity}.{name}") or f"{query.server}.{name}"
+                password = value_in_use(root, bundle.files, secret)
                 repository = log_repository(storage, query.identity, generation, password)
                 repositories.append((generation, repository))
             return msgspec.json.encode(last_log(query.identity, repositories))

@@ -62,7 +62,8 @@ def run_command(
         scene.say(f"exit code {outcome.exit_code}{', interrupted' * outcome.is_interrupted}")
         if outcome.exit_code or words[0] == "restore":
             scene.say(output)
-    discard_edits(scene)
+    if "--no-sync" not in words:
+        discard_edits(scene)
     if words[0] == "restore" and outcome.has_pushed:
         _note_restore(scene, words, outcome, began)
     return outcome

@@ -120,6 +120,9 @@ def stopped_services(scene: DataScene) -> list[str]:
 
 @operation
 def switch_log(scene: DataScene) -> Words:
+    """A node that is already lost is repaired with the settings for which status gave its figures."""
+    if scene.lost:
+        return None
     is_on = open_mesh(scene.mesh.world.mesh).mesh.backup.continuous
     return ["backup", "enable", f"--continuous={'off' if is_on else '30d'}"]
 

@@ -24,9 +24,8 @@ from tests.simulation.oracle.ledger import Falsehood
 from tests.years.operated_mesh import VAULT
 from tests.years.service_ledger import Ledger
 
-_PRINTED = re.compile(
-    r"(?:^|: )(gitmesh (?:assign|restore|node|purge|move|sync|resume) [^`#;\n]*)(?:#.*)?$", re.M
-)
+_COMMAND = r"gitmesh (?:assign|restore|node|purge|move|pin|place|sync|resume) [^`#;\n]*"
+_PRINTED = re.compile(rf"(?:^|: )({_COMMAND}(?:; {_COMMAND})*)(?:#.*)?$", re.M)
 _USE_A_POINT = re.compile(r"gitmesh backup list (\S+)  # then pass a point's ID")
 _MAX_COMMANDS = 8
 
