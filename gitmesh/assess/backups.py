@@ -13,7 +13,7 @@ from gitmesh.core.model.backup import REMOVAL, BackupReport, BackupStatus, Point
 from gitmesh.core.model.declaration import MESH_MODULE
 from gitmesh.core.model.declaration_outline import BackupOutline, DeclarationOutline
 from gitmesh.core.model.hosted import NOT_BACKED_UP
-from gitmesh.core.model.ids import assignment_of, node_of
+from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.schedule import fixed_interval
 from gitmesh.core.model.wal import LogState, LogStatus
 
@@ -111,11 +111,11 @@ def data_at_risk(status: MeshStatus) -> list[DataAtRisk]:
     for declared, server in _declared_data(status.declared_backups):
         if (saved := sets.get(declared.assignment)) is None:
             continue
+        log = status.logs.get(server)
+        if log and f"{module_of(declared.assignment)}.{declared.requirement}" in (log.lacks or ()):
+            log = None
         choices = [
-            (
-                _loss_with_log(status.logs.get(server), status.now, silences.get(node_of(server), 0)),
-                Protection.CONTINUOUS,
-            ),
+            (_loss_with_log(log, status.now, silences.get(node_of(server), 0)), Protection.CONTINUOUS),
             (_loss_with_points(saved, declared.seconds, status.now), Protection.POINTS),
         ]
         known = [(seconds, how) for seconds, how in choices if seconds is not None]

@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from gitmesh.app.backup.reassign import RestoreSubject
 from gitmesh.app.backup.select_point import named_second
+from gitmesh.app.edits.handover_evidence import outcomes_of, was_running
 from gitmesh.app.edits.rollback_target import healthy_commit_before
 from gitmesh.app.errors import RefusedError, UsageError
 from gitmesh.app.status.mesh_status import fetch_with_reports
@@ -22,12 +23,10 @@ from gitmesh.core.data.writers import is_first_arrival, past_writer
 from gitmesh.core.model.backup import BEFORE_RELEASE, Point
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.record import EMPTY
-from gitmesh.core.model.service_outcomes import ConfigResult, outcome_of_approval
 from gitmesh.core.model.transfer import LogSelection
 from gitmesh.core.model.wal import LogSpan, LogState, LogStatus
 from gitmesh.core.resolve.data_copies import ADMIN, data_keys
 from gitmesh.core.resolve.transfer_checks import logged_databases, restorable_data
-from gitmesh.repo.git.approved_commit import past_approvals
 from gitmesh.repo.git.last_record import records_until
 
 
@@ -137,7 +136,9 @@ def _check_writer(checkout: Checkout, status: MeshStatus, id_: str, name: str, s
     then = next(past, EMPTY)
     writer = past_writer(then, entry, name)
     if writer is None:
-        is_handed_over = not then.transfers_of(entry.as_) or _was_running(checkout, status, id_, second)
+        is_handed_over = not then.transfers_of(entry.as_) or was_running(
+            checkout, outcomes_of(status), id_, second
+        )
         if not (is_handed_over and is_first_arrival(chain([then], past), entry, name, server)):
             raise _UnreachableError(f"`{name}` was moving between servers then")
     elif writer != server:
@@ -158,24 +159,9 @@ def _check_refilled(checkout: Checkout, status: MeshStatus, id_: str, log: LogSt
     if (
         (then := restores_at(second))
         and then & restores_at(began)
-        and not _was_running(checkout, status, id_, second)
+        and not was_running(checkout, outcomes_of(status), id_, second)
     ):
         raise _UnreachableError("its data had not been restored to its new server yet")
-
-
-def _was_running(checkout: Checkout, status: MeshStatus, id_: str, second: int) -> bool:
-    """Return whether the service had become healthy by `second` with the deployment of that time.
-
-    No record tells the second of a handover, but a moving service starts with its new server only after it.
-    """
-    approvals = past_approvals(checkout.folder, f"refs/remotes/origin/{checkout.mesh.branch}")
-    approval = next((each.seq for each in approvals if each.issued <= second), 0)
-    logs = (log for node in status.nodes for log in node.outcomes.items())
-    others = checkout.record.assignments.keys() - {id_}  # a move changes its ID, but not its module
-    own = (log for copy, log in logs if module_of(copy) == module_of(id_) and copy not in others)
-    outcomes = list(chain.from_iterable(own))
-    healthy = (each for each in outcomes if each.result is ConfigResult.HEALTHY and each.since <= second)
-    return outcome_of_approval(healthy, approval) is not None
 
 
 def _describe_miss(spans: Sequence[LogSpan], second: int) -> str:

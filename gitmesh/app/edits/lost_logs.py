@@ -5,18 +5,21 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from datetime import datetime
+from itertools import chain
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.app.edits.handover_evidence import ReportedOutcomes, was_running
 from gitmesh.app.edits.restore_request import request_history
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.data.record_format import name_at
-from gitmesh.core.data.writers import ReportedTransfers, may_be_outdated, writing_server
+from gitmesh.core.data.writers import ReportedTransfers, is_first_arrival, may_be_outdated, writing_server
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.mesh import RestoreRequest
+from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.transfer import LogSelection, restore_id
 from gitmesh.core.model.wal import select_history
 from gitmesh.core.resolve.backups import why_no_log
@@ -83,6 +86,7 @@ class LostLogs(Struct, kw_only=True):
     allows_fallback: bool = False
     fallback_command: str | None = None
     reported: ReportedTransfers | None = None
+    outcomes: ReportedOutcomes | None = None
     _found: dict[LostLogQuery, SavedLog | None] = {}
 
     def of_service(self, checkout: Checkout, id_: str, point: Point | None) -> dict[str, SavedLog]:
@@ -99,9 +103,8 @@ class LostLogs(Struct, kw_only=True):
                 # The server's own log has the data that this restore replaces, or none at all.
                 logs |= {name: requested_logs(request)[name]} if name in request.logs else {}
             elif query and (log := self._read_once(query)):
-                past = records_until(checkout.folder, mesh.branch, log.time)
-                if may_be_outdated(past, entry, name, query.identity):
-                    continue  # the log may end before the database arrived
+                if self._may_end_before_arrival(checkout, id_, name, log):
+                    continue
                 resource = entry.resources[name]
                 database = name_at(entry, name, query.server)
                 logs[name] = SavedLog(
@@ -111,6 +114,18 @@ class LostLogs(Struct, kw_only=True):
                     unlogged=tuple(each for each in log.unlogged if each == (database or resource.as_)),
                 )
         return logs
+
+    def _may_end_before_arrival(self, checkout: Checkout, id_: str, name: str, log: SavedLog) -> bool:
+        """Without outcomes, a first arrival is worth a try, because a replay without the database fails."""
+        past = records_until(checkout.folder, checkout.mesh.branch, log.time)
+        then, entry, server = next(past, EMPTY), checkout.record.of(id_), log.selection.server
+        if may_be_outdated(chain([then], past), entry, name, server):
+            return True
+        past = records_until(checkout.folder, checkout.mesh.branch, log.time)
+        is_arriving = then.transfers_of(entry.as_) and is_first_arrival(past, entry, name, server)
+        if not is_arriving or self.outcomes is None:
+            return False
+        return not was_running(checkout, self.outcomes, id_, log.time)
 
     def _query(self, checkout: Checkout, server: str) -> LostLogQuery | None:
         mesh, identity = checkout.mesh, checkout.record.of(server).as_

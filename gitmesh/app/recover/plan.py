@@ -44,7 +44,7 @@ from gitmesh.app.remote.access import HERE
 from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.roles.old_nodes import is_gone
 from gitmesh.app.roles.seats import CONTROLLER, GIT
-from gitmesh.app.status.mesh_status import fetch_with_reports, reported_transfers
+from gitmesh.app.status.mesh_status import fetch_with_reports, reported_outcomes, reported_transfers
 from gitmesh.app.workspace.arguments import check_node_exists
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
@@ -301,16 +301,19 @@ def _plan(
     clone = OperatorClone(checkout.folder)
     store = read_files(clone.folder / ".git", clone.git("rev-parse", BACKUP)) if reader else {}
 
-    reported = None
-    if checkout.record.transfers and not hosts_git:  # the controller will apply the reported receipts
+    reported = outcomes = None
+    if not hosts_git:
         with suppress(CommandError, RepoError, VerificationError):
-            reported = reported_transfers(fetch_with_reports(checkout.folder, None))
-            checkout = checkout.fetched()
+            published = fetch_with_reports(checkout.folder, None)
+            outcomes = reported_outcomes(published)
+            if checkout.record.transfers:  # the controller will apply the reported receipts
+                reported, checkout = reported_transfers(published), checkout.fetched()
     logs = LostLogs(
         gone=gone,
         read=partial(reader.last_log, store, checkout.record) if reader else lambda _: None,
         allows_fallback=options.allows_fallback,
         reported=reported,
+        outcomes=outcomes,
     )
     returned = moves_to_call_off(checkout, gone, partial(logs.of_service, checkout), reported)
     reverted = without_moves(checkout, gone, returned)

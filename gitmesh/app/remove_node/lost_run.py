@@ -27,7 +27,12 @@ from gitmesh.app.remove_node.plan import RemovalPreview, dns_changes
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.remove_node.run import RemovalRun
 from gitmesh.app.remove_node.vault_logs import read_through_vault
-from gitmesh.app.status.mesh_status import PublishedMesh, fetch_with_reports, reported_transfers
+from gitmesh.app.status.mesh_status import (
+    PublishedMesh,
+    fetch_with_reports,
+    reported_outcomes,
+    reported_transfers,
+)
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.assess.hint import lost_node_command, recover_commands
@@ -179,6 +184,7 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
                 allows_fallback=self.allows_fallback,
                 fallback_command=f"{lost_node_command(self.old, removal.new)} --allow-fallback",
                 reported=self._reported,
+                outcomes=reported_outcomes(self._published),
             )
         return self._logs
 

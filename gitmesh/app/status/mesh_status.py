@@ -80,6 +80,7 @@ if TYPE_CHECKING:
     from gitmesh.assess.uses import Use
     from gitmesh.assess.what_if import Loss
     from gitmesh.core.data.writers import ReportedTransfers
+    from gitmesh.core.model.service_outcomes import ConfigOutcome
     from gitmesh.core.resolve.resolver import Resolution
 
 Files = Mapping[str, bytes]
@@ -431,6 +432,11 @@ def fetch_with_reports(repo: Path | None, credentials: Path | None) -> Published
 def reported_transfers(published: PublishedMesh) -> ReportedTransfers:
     reports = {node: published.last_report(node) for node in published.nodes()}
     return {node: each.transfers or {} for node, each in reports.items() if each}
+
+
+def reported_outcomes(published: PublishedMesh) -> list[Mapping[str, Sequence[ConfigOutcome]]]:
+    reports = (published.last_report(node) for node in published.nodes())
+    return [each.outcomes or {} for each in reports if each]
 
 
 def status_of(

@@ -86,8 +86,11 @@ class Uploader:
                 self._resume(position)
             if progress.last is None:
                 return None
-            if force or progress.last.end != position.end:
+            awaited = self.target.unsaved_arrivals(progress.last).values()
+            if force or any(awaited) or progress.last.end != position.end:
                 self._continue(position, progress.last)
+                if any(awaited):
+                    self._request_report(position)
             else:
                 progress.unsaved_since = 0
                 self._mark_idle(position, progress.last.base)
@@ -214,13 +217,17 @@ class Uploader:
         if progress.last and gap:
             if position.system == progress.last.base.system:  # a major upgrade ends the log as planned
                 progress.broken, progress.broken_by = int(time.time()), gap
-            self.root.write(f"{BACKUPS}/log-ended", b"%d" % position.time)  # the next pull is a full one
+            self._request_report(position)
         progress.last, progress.gap = None if gap else newest, gap
         progress.listed_for = _listing_mark(position)
         if gap and not progress.is_stopped:
             self._note_unsaved()
         elif progress.last is None:
             progress.unsaved_since = 0
+
+    def _request_report(self, position: LogPosition) -> None:
+        """Make the next pull a full one, which any change in this folder does."""
+        self.root.write(f"{BACKUPS}/log-ended", b"%d" % position.time)
 
     def _record_listing(self, snapshots: list[LogSnapshot]) -> LogSnapshot | None:
         """Adopt the repository's spans and sequence number, and return its newest snapshot."""

@@ -47,11 +47,18 @@ class LogTarget(Struct, frozen=True, kw_only=True):
     """The host directory at each path in the container."""
     may_split: bool = False
     """Whether every node can replay a segment in pieces."""
+    arrivals: Mapping[str, int] = field(default_factory=dict)
+    """The databases of `LogStatus.lacks`, each with the time when its move was recorded as ended, or 0."""
     is_ending: bool = False
     """Whether the next upload is the last, because the server is gone or no longer covered."""
 
     def __repr__(self) -> str:
         return f"<log of {self.identity}>"
+
+    def unsaved_arrivals(self, last: LogSnapshot | None) -> dict[str, int]:
+        """Return the `arrivals` that need a later snapshot than `last`."""
+        saved = last.time if last else 0
+        return {name: ended for name, ended in self.arrivals.items() if not 0 < ended <= saved}
 
     @property
     def backend(self) -> Backend:

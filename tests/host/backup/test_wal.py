@@ -255,6 +255,19 @@ def test_an_idle_server_costs_no_upload_and_a_stopped_one_is_saved_to_its_end(lo
     assert not is_idle() and not logged.tick() and len(spans(logged)) == 1
 
 
+def test_an_idle_server_uploads_once_after_a_database_has_moved_in(logged):
+    def uploads_with(ended):
+        before = len(logged.snapshots())
+        save_target(logged.root, replace(logged.target, arrivals={"shop.db": ended}))
+        assert not logged.tick()
+        return len(logged.snapshots()) - before, [*logged.target.unsaved_arrivals(logged.progress.last)]
+
+    assert uploads_with(0) == (0, ["shop.db"])
+    next_second()
+    ended = int(time.time())
+    assert [uploads_with(ended), uploads_with(ended)] == [(1, []), (0, [])]
+
+
 def test_a_snapshot_without_one_of_its_segments_is_never_continued(logged, monkeypatch):
     backup, before = Repository.backup, logged.snapshots()
 

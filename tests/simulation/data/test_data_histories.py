@@ -17,7 +17,12 @@ from tests.simulation.histories import (
 
 pytestmark = pytest.mark.real
 STORED = {each.name: each for each in stored_schedules(SCHEDULES)}
-IN_CI = ("lost-after-a-move", "status-hides-unsaved-writes", "restore-reads-an-old-copy")
+IN_CI = (
+    "lost-after-a-move",
+    "lost-before-the-first-upload-after-a-move",
+    "status-hides-unsaved-writes",
+    "restore-reads-an-old-copy",
+)
 MUST_OCCUR = {"lost-after-a-move": "repair from the log", "restore-after-a-handover": "restore from the log"}
 """A refusal would satisfy the oracle, but not these schedules."""
 SEEDS = int(os.environ.get("GITMESH_SEEDS", "1"))

@@ -8,6 +8,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from gitmesh.core.model.backup import DAY
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_7, can_read
 from gitmesh.core.model.transfer import Storage
 from gitmesh.core.model.wal import (
     UNSAVED_SECONDS,
@@ -35,6 +36,8 @@ class LogBackup(BackupJob):
     """The log repositories of the assignment `server`. If it is no longer covered, they only expire."""
 
     scheduled = False
+    lacking: tuple[str, ...] = ()
+    """The value of `LogStatus.lacks`."""
     _base_bytes = 0
 
     def __init__(self, node: LocalNode, bundle: OpenedBundle, server: str) -> None:
@@ -48,6 +51,8 @@ class LogBackup(BackupJob):
         self.progress = (
             _noticing_replacement(load_progress(node.root, self.target)) if self.target else LogProgress()
         )
+        if self.target and can_read(bundle.verified.deploy.formats or FIRST_RELEASE, V0_7):
+            self.lacking = tuple(sorted(self.target.unsaved_arrivals(self.progress.last)))
         if self.is_covered:
             self.state.log_seconds = backup.settings.continuous_seconds
 

@@ -65,6 +65,7 @@ def _uploader_status(job: LogBackup, now: int, *, is_running: bool) -> LogStatus
         message=progress.gap,
         replayed=job.state.status.verified,
         unlogged=progress.unlogged,
+        lacks=job.lacking or None,
     )
     if progress.uncovered:
         return replace(status, state=LogState.UNCOVERED, message=progress.uncovered)

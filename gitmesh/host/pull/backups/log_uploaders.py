@@ -6,7 +6,7 @@ The timers are transient and the targets are in memory, so the pull at boot crea
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.declaration import Declaration, ProvisionSpec
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_7, can_read
+from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.wal import LogSpec, log_identity
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import Backend
@@ -75,11 +76,26 @@ def _keep_uploading(root: RootDir, bundle: OpenedBundle, id_: str, log: LogSpec,
     if target is None:
         return
     identity = target.identity
-    if not (is_healthy or load_target(root, identity) or load_progress(root, target).cluster):
+    before, progress = load_target(root, identity), load_progress(root, target)
+    if not (is_healthy or before or progress.cluster):
         return  # the server has not started here yet
+    unsaved = before.unsaved_arrivals(progress.last) if before else {}
+    arrivals = _arrivals(bundle, id_, unsaved)
     root.update(_slot_marker(identity), b"")
-    save_target(root, target)
+    save_target(root, replace(target, arrivals=arrivals))
     _schedule(root, identity)
+    if arrivals != unsaved and any(arrivals.values()) and has_systemd(root.path):
+        run("systemctl", "start", "--no-block", f"{LOG_UNIT_PREFIX}{identity}.service")
+
+
+def _arrivals(bundle: OpenedBundle, server: str, unsaved: Mapping[str, int]) -> dict[str, int]:
+    """Return `LogTarget.arrivals`. A repair trusts a snapshot from after the deploy that ends the move."""
+    arrivals = {name: ended or bundle.verified.deploy.issued for name, ended in unsaved.items()}
+    for transfer in bundle.declaration.transfers.values():
+        for part in transfer.parts if transfer.is_move else ():
+            if part.target.provider == server != part.source.provider:
+                arrivals[f"{module_of(transfer.assignment)}.{part.name}"] = 0
+    return arrivals
 
 
 def _build_target(root: RootDir, bundle: OpenedBundle, id_: str, log: LogSpec) -> LogTarget | None:
