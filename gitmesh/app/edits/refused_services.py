@@ -49,7 +49,6 @@ def _problem(check: RecoveryCheck, services: Sequence[LostService]) -> str:
     except CommandError as error:
         return error.message
     if refusals and refusals[0].code is Code.TRANSFER_PENDING:
-        return (
-            "another transfer of its data is unfinished"  # the refusal advises waiting, which may never end
-        )
+        # The refusal advises waiting, but that transfer may itself wait for the lost data.
+        return "another transfer of its data is unfinished"
     return describe_refusal(refusals[0]) if refusals else ""
