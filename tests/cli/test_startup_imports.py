@@ -50,7 +50,7 @@ def test_default_help_imports_no_command() -> None:
     [
         ("app.publish.edit_scope", "gitmesh.core.plan.mesh_plan"),
         ("cli.commands.add", "cryptography"),
-        ("cli.commands.image", "gitmesh.app.status.mesh_status"),
+        ("cli.commands.image", "gitmesh.app.status.published"),
     ],
 )
 def test_slow_imports_do_not_delay_a_push(module: str, unneeded: str) -> None:
@@ -64,4 +64,4 @@ def test_status_and_list_avoid_heavy_imports(tmp_path: Path, monkeypatch: pytest
     for command in ("status", "list"):
         modules = modules_of(command, "--repo", world.mesh, now=world.now)
         assert not modules & HEAVY
-        assert sum(name.startswith("gitmesh.") for name in modules) < 253
+        assert sum(name.startswith("gitmesh.") for name in modules) < 255

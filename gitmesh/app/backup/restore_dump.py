@@ -33,7 +33,7 @@ def locate_database(
     route, service = access.Route(on or access.HERE), None
     if on is None and root == Path("/") and not access.is_node_without_clone(root, repo):
         from gitmesh.app.backup.stopped_copies import require_stopped_copies
-        from gitmesh.app.status.mesh_status import fetch_published, fetch_with_reports
+        from gitmesh.app.status.published import fetch_published, fetch_with_reports
         from gitmesh.host.data.drivers.database import databases_of
 
         published = fetch_published(repo, credentials)

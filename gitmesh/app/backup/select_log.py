@@ -15,7 +15,7 @@ from gitmesh.app.backup.select_point import named_second
 from gitmesh.app.edits.handover_evidence import outcomes_of, was_running
 from gitmesh.app.edits.rollback_target import healthy_commit_before
 from gitmesh.app.errors import RefusedError, UsageError
-from gitmesh.app.status.mesh_status import fetch_with_reports
+from gitmesh.app.status.published import fetch_with_reports
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.assess.outcomes import node_running
 from gitmesh.assess.status import MeshStatus

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.names import matching_ids
-from gitmesh.app.status.mesh_status import PublishedMesh, fetch_with_reports
+from gitmesh.app.status.published import PublishedMesh, fetch_with_reports
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.data.former_copies import possible_copies
 from gitmesh.core.model.condition import Reason

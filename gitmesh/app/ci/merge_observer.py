@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from gitmesh.app.ci.change_edits import ChangeEdits
 from gitmesh.app.ci.ledger import MergedChange
 from gitmesh.app.ci.merge_scope import find_scope
-from gitmesh.app.status.mesh_status import PublishedMesh, deployment_status, fetch_into_cache
+from gitmesh.app.status.mesh_status import deployment_status
+from gitmesh.app.status.published import PublishedMesh, fetch_into_cache
 from gitmesh.app.status.service_history import ServiceHistory
 from gitmesh.app.waiting.pushed_change import replaced_edits, tolerating_earlier_failures
 from gitmesh.app.workspace.local_git import git_output

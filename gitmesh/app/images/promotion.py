@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.images.updates import Lookup, assignment_images
 from gitmesh.app.log import warn
-from gitmesh.app.status.mesh_status import PublishedMesh, fetch_with_reports
+from gitmesh.app.status.published import PublishedMesh, fetch_with_reports
 from gitmesh.app.workspace.arguments import require_assignment, require_module
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.assess.report_summary import read_report

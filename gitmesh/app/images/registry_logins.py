@@ -64,7 +64,7 @@ def read_push_login(checkout: Checkout, host: str) -> Secret | None:
     """
     from gitmesh.app.nodes.site import read_secret
     from gitmesh.app.remote.access import route_to
-    from gitmesh.app.status.mesh_status import fetch_published
+    from gitmesh.app.status.published import fetch_published
 
     with suppress(CommandError, RepoError):
         published = fetch_published(checkout.folder, None)
@@ -85,7 +85,7 @@ def _read_registry_login(checkout: Checkout, host: str) -> Secret | None:
     # Imported late because most registries need no login.
     from gitmesh.app.nodes.site import read_secret
     from gitmesh.app.remote.access import route_to
-    from gitmesh.app.status.mesh_status import fetch_published
+    from gitmesh.app.status.published import fetch_published
 
     with suppress(CommandError, RepoError):
         published = fetch_published(checkout.folder, None)

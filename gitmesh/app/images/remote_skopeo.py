@@ -11,7 +11,7 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.remote.access import Route, route_to
 from gitmesh.app.remote.ssh import run_as_root
-from gitmesh.app.status.mesh_status import fetch_published
+from gitmesh.app.status.published import fetch_published
 from gitmesh.core.model.mesh import Registry
 from gitmesh.images import registry
 from gitmesh.repo.git.run import RepoError

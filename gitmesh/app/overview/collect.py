@@ -11,8 +11,9 @@ from msgspec.structs import replace
 
 from gitmesh.app.checks.trust_changes import with_trust_changes
 from gitmesh.app.overview.recent_history import recent_history
-from gitmesh.app.status.mesh_status import PublishedMesh, fetch_with_reports, status_of
+from gitmesh.app.status.mesh_status import status_of
 from gitmesh.app.status.pinned_tags import with_pinned_tags
+from gitmesh.app.status.published import PublishedMesh, fetch_with_reports
 from gitmesh.app.status.query import status_errors
 from gitmesh.app.workspace.origin import open_origin
 from gitmesh.assess.history import HistoryEntry

@@ -44,7 +44,7 @@ from gitmesh.app.remote.access import HERE
 from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.roles.old_nodes import is_gone
 from gitmesh.app.roles.seats import CONTROLLER, GIT
-from gitmesh.app.status.mesh_status import fetch_with_reports, reported_outcomes, reported_transfers
+from gitmesh.app.status.published import fetch_with_reports, reported_outcomes, reported_transfers
 from gitmesh.app.workspace.arguments import check_node_exists
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone

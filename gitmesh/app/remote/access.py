@@ -25,7 +25,7 @@ from gitmesh.app.workspace.demo_clone import demo_folder
 from gitmesh.core.model.ids import module_of, node_of
 
 if TYPE_CHECKING:
-    from gitmesh.app.status.mesh_status import PublishedMesh
+    from gitmesh.app.status.published import PublishedMesh
     from gitmesh.app.workspace.checkout import Checkout
     from gitmesh.core.model.declaration import Declaration
     from gitmesh.core.model.mesh import Node
@@ -77,7 +77,7 @@ class Target(Struct, frozen=True):
         if on is not None or root != Path("/"):
             return cls(name, Route(on or HERE))
         if "@" not in name and not is_node_without_clone(root, repo):
-            from gitmesh.app.status.mesh_status import fetch_published
+            from gitmesh.app.status.published import fetch_published
 
             name = _deployed_id(name, fetch_published(repo, credentials))
         elif "@" in name and (repo or in_a_clone()):
@@ -100,7 +100,7 @@ def locate_copies(
     """
     if "@" in name or on is not None or root != Path("/") or is_node_without_clone(root, repo):
         return {node_of(name): Target.of(name, on, root, repo, credentials)}
-    from gitmesh.app.status.mesh_status import fetch_published
+    from gitmesh.app.status.published import fetch_published
     from gitmesh.core.model.replicas import copies
 
     published = fetch_published(repo, credentials)

@@ -27,7 +27,7 @@ def find_orphan(name: str, repo: Path | None, credentials: Path | None) -> Orpha
         return _select_replaced(name.removesuffix(_REPLACED), repo, credentials)
     if not re.fullmatch(r"o[0-9]+", name) or not (repo or access.in_a_clone()):
         return None
-    from gitmesh.app.status.mesh_status import fetch_published
+    from gitmesh.app.status.published import fetch_published
 
     record = fetch_published(repo, credentials).record
     if matching_ids(name, record.assignments):
@@ -43,7 +43,7 @@ def fetch_replaced(service: str, repo: Path | None, credentials: Path | None) ->
 
     The data gets its ID only with the next deployment, so until then it is known from the nodes' reports.
     """
-    from gitmesh.app.status.mesh_status import fetch_published
+    from gitmesh.app.status.published import fetch_published
     from gitmesh.deploy.confirmed_facts import new_receipts
 
     published = fetch_published(repo, credentials, mail=["report"])

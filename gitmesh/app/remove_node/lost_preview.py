@@ -27,7 +27,7 @@ from gitmesh.app.remove_node.plan import (
 )
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.roles.old_nodes import is_gone
-from gitmesh.app.status.mesh_status import PublishedMesh
+from gitmesh.app.status.published import PublishedMesh
 from gitmesh.app.status.removed_backups import restore_remarks, unsaved_on_node
 from gitmesh.app.status.saved_orphans import resource_names
 from gitmesh.assess.hint import abandon_commands

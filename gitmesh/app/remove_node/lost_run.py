@@ -27,7 +27,7 @@ from gitmesh.app.remove_node.plan import RemovalPreview, dns_changes
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.remove_node.run import RemovalRun
 from gitmesh.app.remove_node.vault_logs import read_through_vault
-from gitmesh.app.status.mesh_status import (
+from gitmesh.app.status.published import (
     PublishedMesh,
     fetch_with_reports,
     reported_outcomes,

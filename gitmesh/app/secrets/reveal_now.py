@@ -20,7 +20,7 @@ def route_to_vault(on: str | None, root: Path, repo: Path | None, credentials: P
     """Return the route to the host `on`, or else to the vault's node."""
     # On a node with no clone to locate the vault, assume that the vault is local.
     if on is None and root == Path("/") and not is_node_without_clone(root, repo):
-        from gitmesh.app.status.mesh_status import fetch_published
+        from gitmesh.app.status.published import fetch_published
 
         return route_to(fetch_published(repo, credentials).head.trusted.root.roles.vault.node, repo)
     return Route(on or HERE)

@@ -111,7 +111,7 @@ def locate_database_server(
         with access.node_errors("exec"):
             id_, provider = _select_database(name, [access.local_declaration(root)])
     else:
-        from gitmesh.app.status.mesh_status import fetch_published
+        from gitmesh.app.status.published import fetch_published
 
         id_, provider = _select_database(name, fetch_published(repo, credentials).declarations().values())
     return access.Target(id_, access.route_to(node_of(provider), repo))

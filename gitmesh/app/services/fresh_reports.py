@@ -20,7 +20,7 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.replicas import all_copies
 
 if TYPE_CHECKING:
-    from gitmesh.app.status.mesh_status import PublishedMesh
+    from gitmesh.app.status.published import PublishedMesh
 
 _PULL_SECONDS = 30
 
@@ -30,7 +30,7 @@ def refresh_reports(name: str, repo: Path | None, credentials: Path | None) -> N
     if not (repo or in_a_clone()):
         return
     from gitmesh.app.remote.waker import START_NEW_PULL
-    from gitmesh.app.status.mesh_status import fetch_with_reports
+    from gitmesh.app.status.published import fetch_with_reports
     from gitmesh.repo.git.transport import RepoError
     from gitmesh.trust.errors import VerificationError
 

@@ -10,7 +10,8 @@ from msgspec import Struct
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.names import matching_ids, select_ids
-from gitmesh.app.status.mesh_status import open_readable, status_if_readable
+from gitmesh.app.status.mesh_status import status_if_readable
+from gitmesh.app.status.published import open_readable
 from gitmesh.app.status.service_history import ServiceHistory
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.git_advice import fetch_command

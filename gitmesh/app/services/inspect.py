@@ -93,7 +93,7 @@ def deployed_connection_limits(name: str, repo: Path | None, credentials: Path |
 
     They are in the declarations of its providers, which the service's node does not receive.
     """
-    from gitmesh.app.status.mesh_status import fetch_published
+    from gitmesh.app.status.published import fetch_published
     from gitmesh.app.status.query import status_errors
 
     try:

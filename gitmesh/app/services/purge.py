@@ -74,7 +74,7 @@ def check_orphan_ids(checkout: Checkout, found: OrphanedData, ids: Iterable[str]
 
 def fetch_unrecorded_data(checkout: Checkout) -> list[str]:
     """Return the nodes' remarks about server data without an orphan ID, such as restored databases."""
-    from gitmesh.app.status.mesh_status import fetch_remarks
+    from gitmesh.app.status.published import fetch_remarks
 
     try:
         remarks = [] if checkout.record == EMPTY else fetch_remarks(checkout)

@@ -56,7 +56,7 @@ def locate_edges(
     """Return the service that `name` selects with the route to each copy of its edge, by node."""
     if on is not None or root != Path("/") or access.is_node_without_clone(root, repo):
         return {"": access.Target(name, access.Route(on or access.HERE))}
-    from gitmesh.app.status.mesh_status import fetch_published
+    from gitmesh.app.status.published import fetch_published
 
     published = fetch_published(repo, credentials)
     lead = all_copies(published.record).get(name, name)

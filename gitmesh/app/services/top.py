@@ -26,7 +26,7 @@ from gitmesh.core.model.replicas import all_copies
 from gitmesh.report.status.top import known_names, only_about
 
 if TYPE_CHECKING:
-    from gitmesh.app.status.mesh_status import PublishedMesh
+    from gitmesh.app.status.published import PublishedMesh
 
 _TIMEOUT_SECONDS = 40
 _PAUSE_SECONDS = 2
@@ -109,7 +109,7 @@ def top_query(
     if on is not None or root != Path("/") or access.is_node_without_clone(root, repo):
         here = access.this_node(root)
         return TopQuery({here or "this machine": partial(_read_here, root)}, names, is_checked=False)
-    from gitmesh.app.status.mesh_status import fetch_published
+    from gitmesh.app.status.published import fetch_published
 
     published = fetch_published(repo, credentials)
     access.warn_if_demo_is_stopped(published.checkout.folder)

@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.names import select_ids
-from gitmesh.app.status.mesh_status import MailboxError, collect_status, collect_with_repairs, open_readable
+from gitmesh.app.status.mesh_status import collect_status, collect_with_repairs
+from gitmesh.app.status.published import MailboxError, open_readable
 from gitmesh.app.workspace.checkout import Checkout, find_mesh_folder, open_mesh, open_settings
 from gitmesh.assess.expiry import first_expired
 from gitmesh.assess.hint import git_node, outage_hints, recover_commands

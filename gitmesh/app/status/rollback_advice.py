@@ -12,7 +12,7 @@ from gitmesh.app.checks.plan import UnresolvedCommitError
 from gitmesh.app.edits.lasting_changes import LastingChangeError
 from gitmesh.app.edits.rollback import plan_rollback
 from gitmesh.app.errors import CommandError, RefusedError
-from gitmesh.app.status.mesh_status import open_readable
+from gitmesh.app.status.published import open_readable
 from gitmesh.app.status.service_history import ServiceHistory
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.assess.hint import Hint

@@ -6,7 +6,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.status.mesh_status import PublishedMesh, collect_status
+from gitmesh.app.status.mesh_status import collect_status
+from gitmesh.app.status.published import PublishedMesh
 from gitmesh.assess.backups import DataAtRisk, data_at_risk, declared_risks
 from gitmesh.repo.git.run import RepoError
 from gitmesh.trust.errors import VerificationError

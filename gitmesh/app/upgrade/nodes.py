@@ -19,7 +19,8 @@ from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.remote.ssh import LoginRejectedError
 from gitmesh.app.remote.waker import START_NEW_PULL
 from gitmesh.app.roles.start_steps import SSH_CONFIG, hook_steps
-from gitmesh.app.status.mesh_status import fetch_with_reports, status_of
+from gitmesh.app.status.mesh_status import status_of
+from gitmesh.app.status.published import fetch_with_reports
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.condition import BACKUP_REASONS, Condition, Reason, Severity
 from gitmesh.host.node.home import SERVICE

@@ -13,8 +13,8 @@ from gitmesh.app.log import warn
 from gitmesh.app.nodes.site import Site, expect_sites
 from gitmesh.app.publish.edit_scope import uncommitted_mesh_files
 from gitmesh.app.publish.pull_requests import unmerged_requests
-from gitmesh.app.status.mesh_status import open_readable
 from gitmesh.app.status.pinned_tags import with_pinned_tags
+from gitmesh.app.status.published import open_readable
 from gitmesh.app.status.query import expiry_error, filter_status, status_errors
 from gitmesh.app.waiting.await_deployment import await_deployment
 from gitmesh.app.waiting.pushed_change import sites_of, tolerating_earlier_failures, with_commit

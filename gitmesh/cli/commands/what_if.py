@@ -32,7 +32,7 @@ def what_if(node: str | None, repo: Path | None, credentials: Path | None, form:
     """
     from msgspec.structs import replace
 
-    from gitmesh.app.status.mesh_status import fetch_published
+    from gitmesh.app.status.published import fetch_published
     from gitmesh.app.status.writes_at_risk import writes_at_risk
     from gitmesh.assess.single_points import site_exposures
     from gitmesh.assess.uses import uses_of

@@ -314,7 +314,7 @@ def test_the_vaults_password_goes_only_to_its_deployed_registry(monkeypatch):
     own = Registry(assignment="registry@athens")
     deployed = {"a.example": Registry(assignment="other@athens"), "own.example": own, "ghcr.io": Registry()}
     published = Mock(declaration=lambda _: Mock(registries=deployed))
-    monkeypatch.setattr("gitmesh.app.status.mesh_status.fetch_published", lambda *_: published)
+    monkeypatch.setattr("gitmesh.app.status.published.fetch_published", lambda *_: published)
     monkeypatch.setattr("gitmesh.app.remote.access.route_to", Mock())
     monkeypatch.setattr("gitmesh.app.nodes.site.read_secret", lambda _, name: Secret(name.encode()))
     checkout = Mock(mesh=Mock(registries={**deployed, "ghcr.io": own, "new.example": own}))

@@ -7,7 +7,8 @@ from gitmesh.app.nodes.lifecycle import revoke_node
 from gitmesh.app.remove_node.lost_plan import plan_loss, with_next_record
 from gitmesh.app.remove_node.lost_preview import preview_loss
 from gitmesh.app.remove_node.removal import Removal
-from gitmesh.app.status.mesh_status import _exposed_credentials, fetch_with_reports
+from gitmesh.app.status.mesh_status import _exposed_credentials
+from gitmesh.app.status.published import fetch_with_reports
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.declare.internal_secrets import internal_secrets
 from gitmesh.core.model.plan_steps import Verb

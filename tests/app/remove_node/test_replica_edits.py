@@ -18,7 +18,7 @@ from gitmesh.app.recover.validation import without_refused
 from gitmesh.app.remove_node.lost_plan import plan_loss, with_next_record
 from gitmesh.app.remove_node.plan import preview_removal, with_queues
 from gitmesh.app.remove_node.removal import Removal
-from gitmesh.app.status.mesh_status import fetch_published
+from gitmesh.app.status.published import fetch_published
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.report.web.pages import SiteRenderer
 from tests.cli.json_output import validated_json

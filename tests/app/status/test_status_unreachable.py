@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.status.mesh_status import fetch_published
+from gitmesh.app.status.published import fetch_published
 from gitmesh.app.status.query import read_status
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.known_deployments import known_deployments

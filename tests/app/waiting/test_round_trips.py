@@ -22,7 +22,7 @@ from gitmesh.app.publish.base import prepare_clone
 from gitmesh.app.publish.commit_check import CommitRefusedError
 from gitmesh.app.remote.waker import Waker
 from gitmesh.app.roles.start_steps import wait_step
-from gitmesh.app.status import mesh_status
+from gitmesh.app.status import mesh_status, published
 from gitmesh.app.waiting.after_push import preparing_git_host
 from gitmesh.app.waiting.poller import Poller
 from gitmesh.app.workspace.checkout import open_mesh
@@ -239,7 +239,7 @@ def test_polls_fetch_once_and_wake_the_readers_of_new_mail(
         return {each.args[0] for each in waker.wake.call_args_list if not each.args[3]}
 
     woken_at_once()
-    monkeypatch.setattr(mesh_status, "fetch", fetch := Mock(wraps=mesh_status.fetch))
+    monkeypatch.setattr(published, "fetch", fetch := Mock(wraps=published.fetch))
     # The vault seals the password, the provider confirms it, and the vault relays that.
     world.pull("delphi")
     assert "sparta" in woken_at_once()

@@ -9,7 +9,7 @@ from click.shell_completion import ShellComplete
 
 from gitmesh import __version__
 from gitmesh.app.publish.edit_scope import affected_services
-from gitmesh.app.status.mesh_status import fetch_published
+from gitmesh.app.status.published import fetch_published
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli.main import cli
 from gitmesh.host.pull.reporting.surroundings import _dependency_addresses

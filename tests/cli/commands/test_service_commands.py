@@ -18,7 +18,7 @@ from gitmesh.app.errors import UsageError
 from gitmesh.app.publish.edit_scope import publish_all_changes
 from gitmesh.app.remote.access import HERE, Route
 from gitmesh.app.services import fresh_reports
-from gitmesh.app.status.mesh_status import PublishedMesh
+from gitmesh.app.status.published import PublishedMesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.what_if import losses_of
 from gitmesh.cli.output import progress

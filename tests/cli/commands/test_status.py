@@ -15,7 +15,7 @@ import jsonschema
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.app.status.mesh_status import fetch_with_reports
+from gitmesh.app.status.published import fetch_with_reports
 from gitmesh.assess.expiry import Expiry
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.status import MeshStatus, NodeStatus, group_remarks

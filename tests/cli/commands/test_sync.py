@@ -13,6 +13,7 @@ from click.testing import CliRunner
 
 from gitmesh.app.remote.waker import START_DEPLOY, Waker
 from gitmesh.app.status import lost_history, mesh_status
+from gitmesh.app.status.published import fetch_with_reports
 from gitmesh.app.waiting import sync_rounds
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
@@ -105,10 +106,7 @@ def test_removal_is_awaited(mesh: World, name: str) -> None:
     git(mesh.mesh, "rm", "-q", "assignments/*/notes.yaml")
     mesh.commit_push()
     sync(mesh, name, code=0)
-    assert (
-        "notes@athens"
-        not in mesh_status.fetch_with_reports(mesh.mesh, None).reports(["athens"])["athens"].runs
-    )
+    assert "notes@athens" not in fetch_with_reports(mesh.mesh, None).reports(["athens"])["athens"].runs
     sync(mesh, name, code=0)
     sync(mesh, "notes@delphi", code=2)
 

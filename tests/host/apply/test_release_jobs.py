@@ -273,7 +273,7 @@ def test_loaded_dump_is_migrated(node: ReleaseNode, monkeypatch: pytest.MonkeyPa
         return CliRunner().invoke(restore, words, catch_exceptions=False).exit_code
 
     replacements = {
-        "app.status.mesh_status.fetch_published": lambda *_: Mock(
+        "app.status.published.fetch_published": lambda *_: Mock(
             declarations=lambda: {"athens": release(1)}, record=EMPTY
         ),
         "app.remote.access.this_node": lambda _: None,

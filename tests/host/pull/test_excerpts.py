@@ -7,7 +7,8 @@ import jsonschema_rs
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.app.status.mesh_status import collect_status, fetch_with_reports
+from gitmesh.app.status.mesh_status import collect_status
+from gitmesh.app.status.published import fetch_with_reports
 from gitmesh.assess.findings import reported_findings
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.watchlist import Watchlist

@@ -5,7 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from gitmesh.app.status.mesh_status import collect_status, fetch_published
+from gitmesh.app.status.mesh_status import collect_status
+from gitmesh.app.status.published import fetch_published
 from gitmesh.assess.service_facts import service_facts
 from gitmesh.assess.uses import uses_of
 from gitmesh.core.model import size_limits

@@ -8,7 +8,8 @@ from itertools import count
 import jsonschema_rs
 import pytest
 
-from gitmesh.app.status.mesh_status import collect_status, fetch_with_reports
+from gitmesh.app.status.mesh_status import collect_status
+from gitmesh.app.status.published import fetch_with_reports
 from gitmesh.assess.overview import Overview
 from gitmesh.assets import asset
 from gitmesh.core.model.condition import Reason
