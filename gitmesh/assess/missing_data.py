@@ -1,8 +1,8 @@
-"""Lead an operator from missing data to its restore points. A node knows only its own backups. Pure."""
+"""Lead an operator from missing data to its backups. A node knows only its own backups. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -12,6 +12,8 @@ from gitmesh.core.model.backup import BackupStatus
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.frozen_text import is_data_lost
 from gitmesh.core.model.record import AssignmentRecord, Record
+from gitmesh.core.model.wal import LogState
+from gitmesh.text.wording import iso_time
 
 
 def lacks_data(condition: Condition) -> bool:
@@ -31,13 +33,20 @@ def with_restore_advice(status: MeshStatus, record: Record) -> MeshStatus:
     sets, restores = backups_of(status).sets, {}
     lost = {node.node for node in status.nodes if node.note == REVOKED or node.silent}
     repairs = {node.node: node.removal_command or status.repairs.get(node.node) for node in status.nodes}
+    without_files = {each.subject for each in conditions if each.reason is Reason.DATA_MISSING}
+
+    def restore_command(id_: str) -> str:
+        """Rows may name files, so a service that has lost a directory returns to its point as a whole."""
+        replay = "" if id_ in without_files else _replay_options(status, record.of(id_), sets.get(id_))
+        return f"gitmesh restore {id_}{replay}"
+
     for id_ in lacking:
         sources = {each.node for each in record.of(id_).moving.values()}
         if not sources <= lost:
             continue  # it awaits a copy
         if id_ in status.logs and (repair := next(filter(None, map(repairs.get, sorted(sources))), None)):
             restores[id_] = [repair]  # restore points would lose the writes that only the log has
-        elif commands := list(_restore_commands(id_, sets, record)):
+        elif commands := list(_restore_commands(id_, sets, record, restore_command)):
             restores[id_] = commands
     nodes = [
         replace(node, conditions=[_with_advice(each, restores) for each in node.conditions])
@@ -46,7 +55,9 @@ def with_restore_advice(status: MeshStatus, record: Record) -> MeshStatus:
     return replace(status, nodes=nodes, restores=restores)
 
 
-def _restore_commands(id_: str, sets: Mapping[str, BackupStatus], record: Record) -> Iterator[str]:
+def _restore_commands(
+    id_: str, sets: Mapping[str, BackupStatus], record: Record, restore_command: Callable[[str], str]
+) -> Iterator[str]:
     def has_points(name: str) -> bool:
         saved = sets.get(name, BackupStatus())
         has_moved = len(record.backups.get(record.of(name).as_, ())) > 1  # its new node may not list them yet
@@ -62,9 +73,22 @@ def _restore_commands(id_: str, sets: Mapping[str, BackupStatus], record: Record
     if is_server and consumers:
         fresh = "".join(f" --fresh {name}" for name in record.of(id_).places)
         yield f"gitmesh assign {id_}{fresh} --sync"
-        yield from (f"gitmesh restore {name}" for name in consumers)
+        yield from map(restore_command, consumers)
     elif has_points(id_):
-        yield f"gitmesh restore {id_}"
+        yield restore_command(id_)
+
+
+def _replay_options(status: MeshStatus, entry: AssignmentRecord, saved: BackupStatus | None) -> str:
+    """Return the options that replay a log which has ended after the newest point, or an empty string."""
+    point_time = saved.points[-1].time if saved and saved.points else 0
+    for server in sorted(status.logs.keys() & set(entry.providers.values())):
+        log = status.logs[server]
+        is_late = log.state is LogState.SAVING
+        ends = [log.unsaved_since if is_late else 0, *(each.end or 0 for each in log.spans)]
+        if max(ends) > point_time:
+            names = sorted(name for name in entry.resources if entry.providers.get(name) == server)
+            return "".join(f" --only {name}" for name in names) + f" --at {iso_time(max(ends))} --keep-images"
+    return ""
 
 
 def _with_advice(condition: Condition, restores: Mapping[str, Sequence[str]]) -> Condition:

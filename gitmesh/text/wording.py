@@ -17,6 +17,11 @@ def in_utc(seconds: int) -> str:
     return f"{datetime.fromtimestamp(min(max(seconds, 0), _MAX_TIMESTAMP), UTC):%Y-%m-%d %H:%M} UTC"
 
 
+def iso_time(seconds: int) -> str:
+    """Format a Unix time as `restore --at` and its requests take it."""
+    return f"{datetime.fromtimestamp(min(max(seconds, 0), _MAX_TIMESTAMP), UTC):%FT%TZ}"
+
+
 def day_of(seconds: int) -> str:
     """Format a Unix time as its UTC date."""
     return in_utc(seconds).partition(" ")[0]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
-from datetime import UTC, datetime
 from enum import StrEnum
 
 from msgspec import Struct
@@ -13,7 +12,7 @@ from gitmesh.app.edits.lost_data import LostService
 from gitmesh.app.errors import UsageError
 from gitmesh.app.names import candidates_hint, matching_ids
 from gitmesh.core.model.backup import Point
-from gitmesh.text.wording import day_of, in_utc
+from gitmesh.text.wording import day_of, in_utc, iso_time
 
 
 class DataSource(StrEnum):
@@ -69,7 +68,7 @@ def _outcome_of(service: LostService, name: str, now: int) -> DataOutcome:
 
 
 def _replay_command(service: LostService, name: str) -> str:
-    at = f"{datetime.fromtimestamp(service.logs[name].time, UTC):%FT%TZ}"
+    at = iso_time(service.logs[name].time)
     return f"gitmesh restore {service.target} --only {name} --at {at} --keep-images"
 
 

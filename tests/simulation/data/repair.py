@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
@@ -31,16 +32,10 @@ _MAX_COMMANDS = 8
 
 
 def lose_node(scene: DataScene, node: str, *, is_cut_off: bool) -> None:
-    """Status describes the nodes' last reports, so the time since the oldest is not held against it."""
     mesh = scene.mesh
     if scene.lost or node not in mesh.nodes or (node != VAULT and len(mesh.nodes) < 2):
         return
-    reported, risks = min(mesh.pulled_at[each] for each in mesh.nodes) - START, []
-    for each in _status(scene)["can-lose"]:
-        part = _part(each["assignment"], each["requirement"])
-        scene.say(f"{part} can lose {each['seconds']} seconds")
-        if part in PARTS and each["seconds"] is not None:
-            risks.append(Risk(part, reported - each["seconds"], scene.ledger.current(part)))
+    risks = _announced_risks(scene)
     is_cut_off &= node != VAULT  # `recover` has the operator confirm that the machine is off
     if is_cut_off:
         running = (each for service in SERVICES for each in Ledger(mesh).running(service))
@@ -50,6 +45,27 @@ def lose_node(scene: DataScene, node: str, *, is_cut_off: bool) -> None:
     mesh.lose(node, is_off=not is_cut_off)
     scene.lost = LostNode(node, risks)
     scene.counts["lost node"] += 1
+
+
+def lose_cluster(scene: DataScene, server: str) -> None:
+    """Delete a server's data while its node stays up, and follow the advice of status."""
+    mesh, risks = scene.mesh, _announced_risks(scene)
+    mesh.servers.pop(server).stop()
+    shutil.rmtree(mesh.cluster(server).parent)
+    scene.play({"do": "wait", "minutes": 2})
+    bring_back(scene)
+    scene.ledger.judge_risks(risks, {})
+
+
+def _announced_risks(scene: DataScene) -> list[Risk]:
+    """Status describes the nodes' last reports, so the time since the oldest is not held against it."""
+    reported, risks = min(scene.mesh.pulled_at[each] for each in scene.mesh.nodes) - START, []
+    for each in _status(scene)["can-lose"]:
+        part = _part(each["assignment"], each["requirement"])
+        scene.say(f"{part} can lose {each['seconds']} seconds")
+        if part in PARTS and each["seconds"] is not None:
+            risks.append(Risk(part, reported - each["seconds"], scene.ledger.current(part)))
+    return risks
 
 
 def _status(scene: DataScene) -> dict:

@@ -12,6 +12,7 @@
 | `storage-down`, `storage-up` | |
 | `lose` | `node`, and `cut_off` if its applications still reach the other nodes' servers |
 | `repair` | |
+| `lose-cluster` | `service`, whose server's directory is deleted. Only stored schedules have this step. |
 
 Any change here changes what a seed means, so failures are stored as schedules.
 """

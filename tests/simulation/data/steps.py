@@ -118,6 +118,11 @@ def lose(scene: DataScene, given: dict) -> None:
     scene.tick()
 
 
+@step
+def lose_cluster(scene: DataScene, given: dict) -> None:
+    repair.lose_cluster(scene, server_of(scene, given["service"]))
+
+
 def _repair(scene: DataScene, _: dict) -> None:
     if scene.lost:
         repair.repair(scene)
