@@ -28,6 +28,7 @@ from gitmesh.core.model.wal import LogSpan, LogState, LogStatus
 from gitmesh.core.resolve.data_copies import ADMIN, data_keys
 from gitmesh.core.resolve.transfer_checks import logged_databases, restorable_data
 from gitmesh.repo.git.last_record import records_until
+from gitmesh.text.wording import iso_time
 
 
 class LogChoice(Struct, frozen=True):
@@ -92,10 +93,6 @@ def describe_second(second: int) -> str:
     return f"{datetime.fromtimestamp(second, UTC):%F %T} UTC"
 
 
-def _iso_time(second: int) -> str:
-    return f"{datetime.fromtimestamp(second, UTC):%FT%TZ}"
-
-
 def _covered_databases(checkout: Checkout, status: MeshStatus, id_: str) -> dict[str, LogStatus]:
     """Return the reported log of each database's server, by requirement."""
     found = {}
@@ -114,7 +111,7 @@ def _why_point(id_: str, covered: Mapping[str, LogStatus], second: int) -> str:
     only = " ".join(f"--only {name}" for name in covered)
     return (
         "uses a restore point, because only PostgreSQL databases can return to any second; to do that and "
-        f"keep the other data as it is now, run: gitmesh restore {id_} {only} --at {_iso_time(second)}"
+        f"keep the other data as it is now, run: gitmesh restore {id_} {only} --at {iso_time(second)}"
     )
 
 
@@ -124,7 +121,7 @@ def _select_log(checkout: Checkout, id_: str, name: str, log: LogStatus, second:
     if not spans:
         raise _UnreachableError(f"the log of {provider} {_describe_miss(log.spans, second)}")
     server = checkout.record.of(provider).as_
-    return LogSelection(server, max(each.generation for each in spans), _iso_time(second))
+    return LogSelection(server, max(each.generation for each in spans), iso_time(second))
 
 
 def _check_writer(checkout: Checkout, status: MeshStatus, id_: str, name: str, second: int) -> None:
@@ -159,7 +156,7 @@ def _check_refilled(checkout: Checkout, status: MeshStatus, id_: str, log: LogSt
     if (
         (then := restores_at(second))
         and then & restores_at(began)
-        and not was_running(checkout, outcomes_of(status), id_, second)
+        and not was_running(checkout, outcomes_of(status), id_, second, started_after=began)
     ):
         raise _UnreachableError("its data had not been restored to its new server yet")
 

@@ -22,6 +22,7 @@ from gitmesh.app.edits.lost_moves import moves_to_call_off, unarrived_data, with
 from gitmesh.app.edits.point_choice import FallbackConsent, choose_point
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.next_root import load_signer
+from gitmesh.app.log import warn
 from gitmesh.app.nodes.argument_formats import check_formats
 from gitmesh.app.nodes.install import (
     Obstacle,
@@ -308,6 +309,11 @@ def _plan(
             outcomes = reported_outcomes(published)
             if checkout.record.transfers:  # the controller will apply the reported receipts
                 reported, checkout = reported_transfers(published), checkout.fetched()
+        if checkout.record.transfers and reported is None:
+            warn(
+                "warning: the nodes' reports cannot be read, so unfinished moves may lose more data than "
+                "necessary; to try again, decline the plan and repeat the command"
+            )
     logs = LostLogs(
         gone=gone,
         read=partial(reader.last_log, store, checkout.record) if reader else lambda _: None,

@@ -173,7 +173,7 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     unlogged: tuple[str, ...] = ()
     """The databases with unlogged tables, which a replay leaves empty."""
     lacks: tuple[str, ...] | None = None
-    """The databases, as MODULE.REQUIREMENT, without an upload since their move here (format 0.7.0)."""
+    """The databases (MODULE.REQUIREMENT) with no upload since their move or restore (format 0.7.0)."""
 
 
 def log_identity(identity: str) -> str:

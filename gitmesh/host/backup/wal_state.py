@@ -48,7 +48,7 @@ class LogTarget(Struct, frozen=True, kw_only=True):
     may_split: bool = False
     """Whether every node can replay a segment in pieces."""
     arrivals: Mapping[str, int] = field(default_factory=dict)
-    """The databases of `LogStatus.lacks`, each with the time when its move was recorded as ended, or 0."""
+    """The databases of `LogStatus.lacks`, each with the recorded end of its transfer, or 0."""
     is_ending: bool = False
     """Whether the next upload is the last, because the server is gone or no longer covered."""
 

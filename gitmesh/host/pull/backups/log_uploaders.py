@@ -89,10 +89,10 @@ def _keep_uploading(root: RootDir, bundle: OpenedBundle, id_: str, log: LogSpec,
 
 
 def _arrivals(bundle: OpenedBundle, server: str, unsaved: Mapping[str, int]) -> dict[str, int]:
-    """Return `LogTarget.arrivals`. A repair trusts a snapshot from after the deploy that ends the move."""
+    """Return `LogTarget.arrivals`. A repair trusts a snapshot from after the deploy that ends a transfer."""
     arrivals = {name: ended or bundle.verified.deploy.issued for name, ended in unsaved.items()}
     for transfer in bundle.declaration.transfers.values():
-        for part in transfer.parts if transfer.is_move else ():
+        for part in transfer.parts:
             if part.target.provider == server != part.source.provider:
                 arrivals[f"{module_of(transfer.assignment)}.{part.name}"] = 0
     return arrivals
