@@ -1,4 +1,4 @@
-"""Prevent a service from starting with a key that does not match its data (S49, decision 31).
+"""Prevent a service from starting with a key that does not match its data (S49, decision 3).
 
 A restored vault regenerates keys that its backup lacks. If the secret id is unchanged, the node disputes the
 new key (`host.fill.open_bundle`). After a rename, the node recognises the key by its identity. After a move,
