@@ -77,7 +77,7 @@ def test_removed_files_are_removed_and_local_files_stay(merged):
 @pytest.mark.parametrize("release", RELEASES)
 @pytest.mark.system(except_for=[RELEASES[0], RELEASES[-1]])
 def test_unedited_definitions_of_each_release_become_current(release):
-    assert release in releases(), "archive the release as docs/development/add-module.md describes"
+    assert release in releases(), "archive the release as docs/development/extending.md describes"
     files = dict(release_files(release))
     for main in definitions(files):
         files |= merge_definition(files, main).changes

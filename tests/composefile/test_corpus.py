@@ -1,4 +1,4 @@
-"""Measure how many public Compose files import and resolve (docs/development/import-corpus.md)."""
+"""Measure how many public Compose files import and resolve (docs/development/testing.md)."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from tests.soak import IS_EXHAUSTIVE
 
 pytestmark = pytest.mark.system
 
-DOC = PROJECT / "docs/development/import-corpus.md"
+DOC = PROJECT / "docs/development/testing.md"
 SENTENCE = """\
 Of {all} public application templates, {whole} import with all services, and {resolve} resolve
 after paths, grants and other operator input are supplied. The public service is found in {found} of {public}.
