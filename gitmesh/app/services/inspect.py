@@ -119,7 +119,12 @@ def restart_service(
     """
     from gitmesh.app.nodes.this_machine import pull_once
     from gitmesh.host.node.installation import read_installation
-    from gitmesh.host.operate.restart import OldContainerKeptError, RestartListener, UpdateFailedError
+    from gitmesh.host.operate.restart import (
+        OldContainerKeptError,
+        RestartListener,
+        SecretsRejectedError,
+        UpdateFailedError,
+    )
     from gitmesh.host.operate.restart import restart as restart_here
 
     @cache  # the node's own pulls take the lock again between the steps
@@ -140,9 +145,11 @@ def restart_service(
                 listener=RestartListener(announce_wait_once, on_step),
                 stop_first=(lambda: pull_once(root, on_wait=announce_wait_once)) if stop_first else None,
             )
+        except SecretsRejectedError as error:
+            raise CommandError(str(error), f"gitmesh status {id_}") from None
         except OldContainerKeptError as error:
             raise CommandError(
-                f"{error}\nif the old container holds something that the new one needs, such as connections:",
+                f"{error}\nstop it first if it holds something that the new one needs, such as connections",
                 f"gitmesh restart {id_} --stop-first  # interrupts the service",
             ) from None
         except UpdateFailedError as error:

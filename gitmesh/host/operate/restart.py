@@ -49,6 +49,10 @@ class OldContainerKeptError(ContainerError):
     """A replacement did not become healthy beside the container that it was to replace."""
 
 
+class SecretsRejectedError(OldContainerKeptError):
+    """Only the old container has the secrets that work, so stopping it would take the service down."""
+
+
 class UpdateFailedError(ContainerError):
     """A stop-first update failed. `serves_again` is whether the previous version is back and healthy."""
 
@@ -326,8 +330,8 @@ def _restart_start_first(
         if filled is None:
             return ()
         if was_rejected(node.state.run_histories().get(id_), filled):  # no update would try it again
-            why = "a replacement with its latest secrets has already failed; see `gitmesh status`"
-            raise OldContainerKeptError(f"{id_} keeps serving from its old container: {why}")
+            why = "a replacement with its latest secrets has already failed"
+            raise SecretsRejectedError(f"{id_} keeps serving from its old container: {why}")
         node.state.save_assignment(
             id_, replace(record, edited=tuple(sorted({*record.edited, *old.values()})))
         )
