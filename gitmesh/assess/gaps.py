@@ -125,7 +125,7 @@ def report_gaps(expected: Expectation, evidence: Evidence, selection: Selection)
 
 def _node_gaps(expected: Expectation, status: MeshStatus, node: NodeStatus) -> Iterator[Gap]:
     """Yield the removals, requests and restores that the node has not confirmed."""
-    for id_ in expected.removed if node.approved and not node.lists_copies else ():
+    for id_ in expected.removed if node.node in expected.reporting and not node.lists_copies else ():
         if node_of(id_) == node.node and id_ not in node.assignments:
             yield Gap(GapKind.NOT_REMOVED, id_)
     if any(node.assignments.get(id_) in UNREPORTED_STATES for id_ in expected.providers):

@@ -14,9 +14,12 @@ from gitmesh.app.workspace.demo_clone import demo_folder
 from gitmesh.app.workspace.local_git import committed_bytes, git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.expectation import Evidence, Expectation
+from gitmesh.assess.status import NodeStatus
 from gitmesh.core.model.condition import MAIN
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.mesh import Assignment, Json, Mesh
+from gitmesh.core.model.replicas import copy_ids
 from gitmesh.core.model.schedule import EVENTS
 from gitmesh.repo.yaml.document import read
 
@@ -50,9 +53,13 @@ def with_commit(expected: Expectation, pushed: Checkout, commit: str, image: str
         pushed.mesh,
     )
     ids = [each.id for each in _named_assignments(after, expected.services or expected.names)]
+    named_before = _named_assignments(before, expected.services or expected.names)
+    former = {id_ for each in named_before for id_ in copy_ids(each)}
+    former -= {id_ for each in after.assignments.values() for id_ in copy_ids(each)}
     return replace(
         expected,
         commit=commit,
+        removed=former,
         images=new_images(before, after, ids, image),
         running=[id_ for id_ in ids if not after.assignments[id_].stopped] if expected.names else (),
         # A command that judges the whole mesh, instead of its own change, counts every revoked node.
@@ -118,11 +125,30 @@ class LaterCommits(Struct):
 
     clone: OperatorClone
     commit: str
+    removed: Collection[str] = ()
+    """The copies that `commit` removes."""
     _began: int = 0
+    _first_deploy: int = 0
     _known: dict[tuple[str, bool], tuple[bool, list[str]]] = field(default_factory=dict)
 
     def add_to(self, evidence: Evidence) -> Evidence:
-        """Return the evidence with `began`, `is_descendant` and `replaced`."""
+        """Return the evidence with `began`, `is_descendant`, `replaced` and the unconfirmed removals."""
+        evidence = self._with_history(evidence)
+        status = evidence.status
+        if not (self.removed and (status.commit == self.commit or evidence.is_descendant)):
+            return evidence
+        self._first_deploy = self._first_deploy or status.seq
+        nodes = [self._with_removals(node) for node in status.nodes]
+        return replace(evidence, status=replace(status, nodes=nodes))
+
+    def _with_removals(self, node: NodeStatus) -> NodeStatus:
+        """An earlier report proves no removal, because the node may have started the copy after it."""
+        if not node.approved or node.unchanged or (node.seq or 0) >= self._first_deploy:
+            return node
+        removed = {id_ for id_ in self.removed if node_of(id_) == node.node and id_ not in node.assignments}
+        return replace(node, leaving=sorted(removed.union(node.leaving)))
+
+    def _with_history(self, evidence: Evidence) -> Evidence:
         deployed = evidence.status.commit
         if deployed == self.commit:
             self._began = self._began or evidence.status.approved

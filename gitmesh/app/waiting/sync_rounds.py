@@ -70,7 +70,7 @@ def sync_rounds(
     """Yield at least one verdict, until `minutes` have passed. Raises the errors of `collect_status`."""
     if demo := demo_folder(checkout.folder):
         await_pulls(demo)  # a stopped demo would never make progress
-    later = LaterCommits(OperatorClone(checkout.folder), expected.commit)
+    later = LaterCommits(OperatorClone(checkout.folder), expected.commit, expected.removed)
     # Without time for a pull, a pushed change is judged by the reports of its deployment alone.
     observer = _Observer(
         checkout, expected, polling, on_waiting, requests_pulls=bool(minutes) or not expected.commit
