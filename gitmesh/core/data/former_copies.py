@@ -13,7 +13,7 @@ from gitmesh.core.model.format_versions import V0_6, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.record import AssignmentRecord, Record
-from gitmesh.core.model.replicas import copies, copy_ids
+from gitmesh.core.model.replicas import copies, copy_ids, replica_ids
 
 
 def possible_copies(record: Record, id_: str) -> tuple[str, ...]:
@@ -29,7 +29,8 @@ def with_former_copies(mesh: Mesh, stored: Record, record: Record, formats: str)
         lead, old_id = mesh.assignments[id_], old_ids.get(entry.as_, "")
         before = stored.of(old_id)
         had_copies = before.replicas or before.former_replicas or before.former_leads
-        is_new_lead = before.replicas and old_id != id_ and can_read(formats, V0_6)
+        keeps_a_copy = before.replicas or old_id in replica_ids(lead)
+        is_new_lead = keeps_a_copy and old_id != id_ and can_read(formats, V0_6)
         if first_lead := before.first_lead or (old_id if is_new_lead else ""):
             entries[id_] = replace(entry, first_lead=first_lead)
         if not (old_id and (lead.replicas or lead.lead_only or had_copies)):
