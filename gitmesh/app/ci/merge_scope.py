@@ -74,6 +74,7 @@ def find_scope(cache: Path, change: MergedChange, history: ServiceHistory) -> Me
         copies=sorted(
             {id_ for lead in deployed.keys() & {*own.altered, *parts} for id_ in _copies(lead, old, after)}
         ),
+        dropped=sorted(_all_copies(before) - _all_copies(after)),
         nodes=sorted(edited_nodes if own.altered else edited_nodes | changed_nodes),
         images=new_images(before, after, assigned),
         running=[id_ for id_ in assigned if not after.assignments[id_].stopped],
@@ -175,6 +176,10 @@ def _hosts(revisions: Mapping[str, Revision], name: str) -> set[str]:
 def _copies(lead: str, old: Mapping[str, Revision], after: Mesh) -> Iterator[str]:
     yield from old[lead].copies if lead in old else ()
     yield from copy_ids(after.assignments[lead]) if lead in after.assignments else ()
+
+
+def _all_copies(mesh: Mesh) -> set[str]:
+    return {id_ for each in mesh.assignments.values() for id_ in copy_ids(each)}
 
 
 def _is_edited(edits: ChangeEdits, path: str) -> bool:
