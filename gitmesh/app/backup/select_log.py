@@ -19,13 +19,14 @@ from gitmesh.app.status.published import fetch_with_reports
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.assess.outcomes import node_running
 from gitmesh.assess.status import MeshStatus
-from gitmesh.core.data.writers import is_first_arrival, past_writer
+from gitmesh.core.data.writers import is_first_arrival, past_database, past_writer
 from gitmesh.core.model.backup import BEFORE_RELEASE, Point
+from gitmesh.core.model.format_versions import V0_7, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.transfer import LogSelection
 from gitmesh.core.model.wal import LogSpan, LogState, LogStatus
-from gitmesh.core.resolve.data_copies import ADMIN, data_keys
+from gitmesh.core.resolve.data_copies import ADMIN, assignments_by_identity, data_keys
 from gitmesh.core.resolve.transfer_checks import logged_databases, restorable_data
 from gitmesh.repo.git.last_record import records_until
 from gitmesh.text.wording import iso_time
@@ -42,6 +43,14 @@ class LogChoice(Struct, frozen=True):
     notes: Sequence[str] = ()
 
 
+class _Writer(Struct, frozen=True):
+    """The `server` that took a database's writes. `database` is its name on a former server."""
+
+    server: str
+    log: LogStatus
+    database: str = ""
+
+
 class _UnreachableError(Exception):
     """The log cannot restore the time. A restore point may."""
 
@@ -54,9 +63,9 @@ def select_logs(
     second = named_second(at or "")
     if second is None or not (settings and settings.continuous):
         return LogChoice()
-    covered = {} if subject.changes else _covered_databases(checkout, status, id_)
+    covered = [] if subject.changes else _covered_databases(checkout, status, id_)
     parts = only or restorable_data(checkout.mesh, checkout.record, id_)
-    if not parts or not covered.keys() >= set(parts):
+    if not parts or not set(covered) >= set(parts):
         return LogChoice(notes=[_why_point(id_, covered, second)])
     if second > status.now:
         raise UsageError(
@@ -64,24 +73,26 @@ def select_logs(
             "--at is in UTC unless it has an offset, and a minute means its last second"
         )
     try:
-        logs = {name: _select_log(checkout, id_, name, covered[name], second) for name in parts}
-        for name in parts:
-            _check_writer(checkout, status, id_, name, second)
-            _check_refilled(checkout, status, id_, covered[name], second)
+        writers = {name: _find_writer(checkout, status, id_, name, second) for name in parts}
+        logs = {name: _select_log(checkout, each, second) for name, each in writers.items()}
+        for each in writers.values():
+            _check_refilled(checkout, status, id_, each.log, second)
         _check_keys(checkout, id_, second, credentials)
     except _UnreachableError as error:
         raise _point_advice(subject, str(error), only, second) from None
     commit = healthy_commit_before(checkout, checkout.mesh.assignments[id_], status, second)
     notes = ["includes every transaction committed up to the end of that second, and no later one"]
     entry = checkout.record.of(id_)
-    for name in parts:
-        resource, saved_until = entry.resources[name], covered[name].unsaved_since
+    for name, writer in writers.items():
+        resource, saved_until = entry.resources[name], writer.log.unsaved_since
+        if writer.server != entry.providers[name]:
+            notes.append(f"reads the log of {writer.server}, which had `{name}` then")
         if 0 < saved_until < second:
             notes.append(
-                f"cannot finish until {entry.providers[name]} uploads its log again; "
+                f"cannot finish until {writer.server} uploads its log again; "
                 f"the storage has it only up to {describe_second(saved_until)}"
             )
-        if (resource.name or resource.as_) in covered[name].unlogged:
+        if (writer.database or resource.name or resource.as_) in writer.log.unlogged:
             notes.append(f"leaves the unlogged tables of {name} empty; only a restore point has their rows")
     # Any later release must be kept from migrating the data again, as after that kind of point.
     return LogChoice(
@@ -93,19 +104,20 @@ def describe_second(second: int) -> str:
     return f"{datetime.fromtimestamp(second, UTC):%F %T} UTC"
 
 
-def _covered_databases(checkout: Checkout, status: MeshStatus, id_: str) -> dict[str, LogStatus]:
-    """Return the reported log of each database's server, by requirement."""
-    found = {}
-    for name in logged_databases(checkout.mesh, checkout.record, id_):
-        provider = checkout.record.of(id_).providers[name]
-        node = node_running(status, provider)
-        log = (node.backups.logs or {}).get(provider) if node else None
-        if log and log.state is not LogState.UNCOVERED:
-            found[name] = log
-    return found
+def _covered_databases(checkout: Checkout, status: MeshStatus, id_: str) -> list[str]:
+    """Return the requirements whose present server reports a log."""
+    providers = checkout.record.of(id_).providers
+    names = logged_databases(checkout.mesh, checkout.record, id_)
+    return [name for name in names if _reported_log(status, providers[name])]
 
 
-def _why_point(id_: str, covered: Mapping[str, LogStatus], second: int) -> str:
+def _reported_log(status: MeshStatus, server: str) -> LogStatus | None:
+    node = node_running(status, server)
+    log = (node.backups.logs or {}).get(server) if node else None
+    return log if log and log.state is not LogState.UNCOVERED else None
+
+
+def _why_point(id_: str, covered: Sequence[str], second: int) -> str:
     if not covered:
         return "uses a restore point, because no server's log covers this data"
     only = " ".join(f"--only {name}" for name in covered)
@@ -115,31 +127,34 @@ def _why_point(id_: str, covered: Mapping[str, LogStatus], second: int) -> str:
     )
 
 
-def _select_log(checkout: Checkout, id_: str, name: str, log: LogStatus, second: int) -> LogSelection:
-    provider = checkout.record.of(id_).providers[name]
-    spans = [each for each in log.spans if each.start <= second <= (each.end or second)]
+def _select_log(checkout: Checkout, writer: _Writer, second: int) -> LogSelection:
+    spans = [each for each in writer.log.spans if each.start <= second <= (each.end or second)]
     if not spans:
-        raise _UnreachableError(f"the log of {provider} {_describe_miss(log.spans, second)}")
-    server = checkout.record.of(provider).as_
-    return LogSelection(server, max(each.generation for each in spans), iso_time(second))
+        raise _UnreachableError(f"the log of {writer.server} {_describe_miss(writer.log.spans, second)}")
+    identity, generation = checkout.record.of(writer.server).as_, max(each.generation for each in spans)
+    return LogSelection(identity, generation, iso_time(second), database=writer.database)
 
 
-def _check_writer(checkout: Checkout, status: MeshStatus, id_: str, name: str, second: int) -> None:
-    """Refuse a second in which another server than the present one may have taken the database's writes."""
+def _find_writer(checkout: Checkout, status: MeshStatus, id_: str, name: str, second: int) -> _Writer:
+    """Return the server that took the database's writes in that second. Refuse if that is not certain."""
     entry = checkout.record.of(id_)
     provider = entry.providers[name]
-    server = checkout.record.of(provider).as_
+    present = checkout.record.of(provider).as_
     past = records_until(checkout.folder, checkout.mesh.branch, second)
     then = next(past, EMPTY)
-    writer = past_writer(then, entry, name)
-    if writer is None:
-        is_handed_over = not then.transfers_of(entry.as_) or was_running(
-            checkout, outcomes_of(status), id_, second
-        )
-        if not (is_handed_over and is_first_arrival(chain([then], past), entry, name, server)):
+    identity = past_writer(then, entry, name)
+    if identity is None:
+        outcomes = outcomes_of(status)
+        is_handed_over = not then.transfers_of(entry.as_) or was_running(checkout, outcomes, id_, second)
+        if not (is_handed_over and is_first_arrival(chain([then], past), entry, name, present)):
             raise _UnreachableError(f"`{name}` was moving between servers then")
-    elif writer != server:
-        raise _UnreachableError(f"`{name}` was not at {provider} then, whose log has only its later data")
+        identity = present
+    if identity == present and (log := _reported_log(status, provider)):
+        return _Writer(provider, log)
+    former = assignments_by_identity(checkout.mesh).get(identity)
+    if former and can_read(status.formats, V0_7) and (log := _reported_log(status, former.id)):
+        return _Writer(former.id, log, past_database(then, entry, name) or entry.resources[name].as_)
+    raise _UnreachableError(f"`{name}` was not at {provider} then, whose log has only its later data")
 
 
 def _check_refilled(checkout: Checkout, status: MeshStatus, id_: str, log: LogStatus, second: int) -> None:

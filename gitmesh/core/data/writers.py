@@ -5,9 +5,10 @@ The record names a move's destination from the start, and a former server keeps 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from gitmesh.core.data.handover import has_reached, voters
+from gitmesh.core.data.record_format import name_at
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.transfer import Transfer, TransferPhase, TransferProgress
 
@@ -45,12 +46,25 @@ def writing_server(
 
 def past_writer(then: Record, entry: AssignmentRecord, name: str) -> str | None:
     """Return the identity of the `writing_server` in an earlier record, or "" if it lacks the database."""
+    for id_, former_name in _past_requirements(then, entry, name):
+        writer = writing_server(then, id_, former_name)
+        return writer and then.of(writer).as_
+    return ""
+
+
+def past_database(then: Record, entry: AssignmentRecord, name: str) -> str:
+    """Return the database's name on its `past_writer`, or "" if that is the default."""
+    for id_, former_name in _past_requirements(then, entry, name):
+        return name_at(then.of(id_), former_name, writing_server(then, id_, former_name) or "")
+    return ""
+
+
+def _past_requirements(then: Record, entry: AssignmentRecord, name: str) -> Iterator[tuple[str, str]]:
+    """Yield the assignment's ID and the requirement's name in an earlier record, if it has them."""
     for id_, former in then.assignments.items():
         for former_name in former.resources if former.as_ == entry.as_ else ():
             if former.was.get(former_name, former_name) == entry.was.get(name, name):
-                writer = writing_server(then, id_, former_name)
-                return writer and then.of(writer).as_
-    return ""
+                yield id_, former_name
 
 
 def may_be_outdated(past: Iterable[Record], entry: AssignmentRecord, name: str, server: str) -> bool:

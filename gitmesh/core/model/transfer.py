@@ -67,7 +67,7 @@ class Endpoint(Struct, frozen=True):
     """A source or target on `node`. `location` is a path, a consumer's identity or a restore point's ID.
 
     A database also has the assignment ID of its `provider`, and a point its repository's `generation`.
-    A point with `log` is replayed on its target's node, and its `location` is the time or the snapshot.
+    A point with `log` is replayed on `node`, and its `location` is the time or the snapshot.
     """
 
     kind: Storage

@@ -43,7 +43,7 @@ def _log_access(record: Record, part: Part) -> Iterator[str]:
     log, receiver = part.source.log, part.target.provider
     if log and log.database:
         yield f"reads the database {log.database}"
-    if log and log.server != record.of(receiver).as_:
+    if log and log.server not in {each.as_ for each in record.assignments.values()}:
         yield f"lets {receiver} read all backups of {log.server} meanwhile"
 
 

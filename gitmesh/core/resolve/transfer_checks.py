@@ -9,7 +9,7 @@ from gitmesh.core.data.orphans import is_trusted
 from gitmesh.core.data.receipts import pending_restore
 from gitmesh.core.data.unassigned import is_same_path
 from gitmesh.core.model.format_keys import KeyScope
-from gitmesh.core.model.format_versions import V0_3, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, V0_7, can_read
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Mesh, RestoreRequest
 from gitmesh.core.model.paths import is_at_or_below
@@ -135,13 +135,26 @@ def _log_problem(draft: ResolutionDraft, id_: str, request: RestoreRequest, name
         return f"the server {log.server} has no backups of generation {log.generation}"
     # An assigned server's log stays on its own node, because it has the data of all its consumers.
     server, provider = assignments_by_identity(mesh).get(log.server), record.of(id_).providers[name]
-    if server and server.id != provider:
-        return f"`{name}` is now at {provider}, so only restore points have its data from {server.id}"
+    is_former = server is not None and server.id != provider
+    if server and is_former and (request.point or not can_read(record.formats or FIRST_RELEASE, V0_7)):
+        return f"`{name}` is now at {provider}, so the log of {server.id} needs format {V0_7} and no `point`"
     if server and mesh.backup and not (mesh.backup.continuous and why_no_log(mesh, server.id) == ""):
         return f"`backup.continuous` does not cover {server.id}"
-    if log.database and log.database not in _own_database_names(draft, id_, name):
+    own = (
+        _names_left_at(record, id_, name, server.id)
+        if server and is_former
+        else _own_database_names(draft, id_, name)
+    )
+    if log.database and log.database not in own:
         return f"{log.database} is not its database; `from` copies another service's data"
     return None
+
+
+def _names_left_at(record: Record, id_: str, name: str, server: str) -> Iterator[str]:
+    """Yield the database's names on a former server, where its present name may be another service's."""
+    identity = record.of(id_).resources[name].as_
+    yield identity
+    yield from (each.name for each in record.orphans.values() if (each.as_, each.where) == (identity, server))
 
 
 def _own_database_names(draft: ResolutionDraft, id_: str, name: str) -> Iterator[str]:

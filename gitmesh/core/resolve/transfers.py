@@ -35,6 +35,7 @@ from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.model.replicas import copy_ids, replica_ids
 from gitmesh.core.model.transfer import Endpoint, Part, Participant, Storage, Transfer, restore_id
 from gitmesh.core.resolve.backups import BUCKET, dumped_requirements, is_application
+from gitmesh.core.resolve.data_copies import assignments_by_identity
 from gitmesh.core.resolve.transfer_checks import point_owner, requested_data, transfer_pending_refusal
 from gitmesh.core.resolve.upgrades import VersionChange, image_data_versions, version_changes
 
@@ -159,7 +160,8 @@ class _TransferPlanner:
         transfer = self._build(id_, writer if self._participant(node_of(writer)) else "", names)
         point = Endpoint(Storage.POINT, owner.node, request.point, generation=request.generation)
         parts = tuple(
-            replace(each, source=_log_source(request, each) or point) for each in transfer.spec.parts
+            replace(each, source=_log_source(self.mesh, request, each) or point)
+            for each in transfer.spec.parts
         )
         spec = replace(transfer.spec, id=restore_id(entry.as_, request.request), parts=parts)
         spec = replace(spec, trust_dump=request.trust_dump == request.request)
@@ -368,11 +370,14 @@ def _upgradable_cluster(
     return names[0] if len(names) == 1 else None
 
 
-def _log_source(request: RestoreRequest, part: Part) -> Endpoint | None:
-    """Return the part's log, which only the receiving server's node reads: it has other services' data."""
+def _log_source(mesh: Mesh, request: RestoreRequest, part: Part) -> Endpoint | None:
+    """Return the part's log. It has other services' data, so its server's node reads it while it has one."""
     if (log := request.logs.get(part.name)) is None:
         return None
-    return Endpoint(Storage.POINT, part.target.node, log.until or log.snapshot, log=log)
+    server = assignments_by_identity(mesh).get(log.server)
+    return Endpoint(
+        Storage.POINT, server.node if server else part.target.node, log.until or log.snapshot, log=log
+    )
 
 
 def _endpoint(copy: Orphan, is_cluster: bool) -> Endpoint:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from gitmesh import fsops
 from gitmesh.core.data.copy_commands import DatabaseServer
 from gitmesh.core.model.backup import borrowed_password_id
-from gitmesh.core.model.transfer import LogSelection, Part, TransferPhase
+from gitmesh.core.model.transfer import Endpoint, LogSelection, Part, TransferPhase
 from gitmesh.core.model.wal import LogSnapshot, log_identity, replay_images, select_history
 from gitmesh.host.backup.job import node_storage
 from gitmesh.host.backup.locks import held_locks
@@ -49,7 +49,7 @@ _RESULT = "replayed"
 
 
 class LogSource(Struct, frozen=True):
-    """A database at the moment `log`, on the node of the server that receives it."""
+    """A database at the moment `log`, on the node of its server, or of the successor of a lost one."""
 
     context: PartContext
     bundle: OpenedBundle
@@ -111,7 +111,7 @@ class LogSource(Struct, frozen=True):
             if journal.progress.phase not in (TransferPhase.PREPARING, TransferPhase.OFFERED):
                 continue
             for part in journal.transfer.parts:
-                is_local = part.target.node == self.context.part.target.node
+                is_local = part.source.node == self.context.part.source.node
                 is_same = is_local and part.source.log and replace(part.source.log, database="") == wanted
                 scratch = root.path / TRANSFERS / id_ / "parts" / part.name / "scratch"
                 if is_same and scratch != self.context.scratch and not (scratch / _RESULT).exists():
@@ -119,7 +119,7 @@ class LogSource(Struct, frozen=True):
 
     def _dump(self, server: DatabaseServer, part: Part, scratch: Path) -> None:
         assert part.source.log is not None
-        target = database_at(self.bundle.declaration, part.target, part.name)
+        target = database_at(self.bundle.declaration, self._local_end(part), part.name)
         database = replace(target, server=server, name=_saved_name(part.source.log, target))
         self.context.doing(f"dumping {database.name} from the replayed server")
         if postgres.database_size(database) is None:
@@ -129,6 +129,15 @@ class LogSource(Struct, frozen=True):
         postgres.export_dump(database, unfinished / DUMP, final=True)
         fsops.write(unfinished / LOGIN_LIMIT, b"%d" % postgres.login_limit(database))
         unfinished.rename(scratch / _RESULT)
+
+    def _local_end(self, part: Part) -> Endpoint:
+        """Return the part's target, or its place on the log's own server if the target is on another node."""
+        if part.target.node == part.source.node:
+            return part.target
+        servers = (
+            id_ for id_, each in self.bundle.declaration.assignments.items() if each.as_ == self.log.server
+        )
+        return replace(part.target, provider=next(servers, self.log.server))
 
     def _select(self, repository: Repository) -> LogSnapshot:
         """Return the history to replay, after uploading the live server's log if that is needed."""

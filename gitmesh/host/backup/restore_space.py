@@ -40,6 +40,8 @@ def check_restore(executor: Executor, reader: TransferProgress | None) -> None:
         return
     extents, replaced = {}, {}
     for part in (*executor.incoming, *executor.outgoing):
+        if part.source.log:
+            continue  # only its replay shows the size
         if part.source.node != executor.node:
             if reader is None or reader.offer is None:
                 return

@@ -13,6 +13,7 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import Endpoint, Storage, TransferPhase, TransferProgress, replaced_paths
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.transfer_plan import transfer_steps
+from gitmesh.core.resolve.backups import borrowed_passwords
 from tests.cases.support import HERE
 from tests.core.commit_sequence import (
     AT_SPARTA,
@@ -289,6 +290,29 @@ def test_the_plan_names_the_database_that_a_replay_reads():
     started, refusals = replay(LOG + ", database: app_athens")
     (step,) = transfer_steps(Record(), started)
     assert not refusals and "app_athens" in step.why[-1]
+
+
+def replay_after_a_move(log=LOG, *, more="", formats="0.7.0"):
+    mesh = START["mesh.yaml"].replace("0.3.0", formats).replace("{url", "{continuous: 7d, url")
+    moved = {"mesh.yaml": mesh, **PIN}
+    record = deploy(deploy(Record(), {"mesh.yaml": mesh}).record, moved).record
+    record = deploy(end(record, "done"), moved).record
+    request = f"restore: {{request: 1, logs: {{database: {{{log}}}}}, {more}}}\n"
+    return resolve_next(record, START, moved, {APP: PIN[APP] + request})
+
+
+def test_a_former_servers_log_stays_on_its_node():
+    started, refusals = replay_after_a_move(LOG + ", database: app_athens")
+    (part,) = transfers(started.record)[0].parts
+    assert not refusals and part.source.node == "sparta" != part.target.node
+    assert not borrowed_passwords(started.record)
+
+
+@pytest.mark.parametrize(
+    "request_", [{"log": LOG + ", database: neighbour"}, {"more": "point: 4f2a9c1e"}, {"formats": "0.6.0"}]
+)
+def test_a_former_servers_log_is_refused_for_other_databases_and_older_nodes(request_):
+    assert replay_after_a_move(**request_)[1] == {Code.RESTORE_REFUSED}
 
 
 def test_a_replay_needs_its_format():

@@ -22,8 +22,13 @@ IN_CI = (
     "lost-before-the-first-upload-after-a-move",
     "status-hides-unsaved-writes",
     "restore-reads-an-old-copy",
+    "restore-from-a-former-server",
 )
-MUST_OCCUR = {"lost-after-a-move": "repair from the log", "restore-after-a-handover": "restore from the log"}
+MUST_OCCUR = {
+    "lost-after-a-move": "repair from the log",
+    "restore-after-a-handover": "restore from the log",
+    "restore-from-a-former-server": "restore from the log",
+}
 """A refusal would satisfy the oracle, but not these schedules."""
 SEEDS = int(os.environ.get("GITMESH_SEEDS", "1"))
 

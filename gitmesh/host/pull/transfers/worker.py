@@ -162,7 +162,8 @@ class _TransferWorker:
         """Return whether this node downloads parts for providers, whose release can confirm them."""
         formats = self._bundle.verified.deploy.formats or FIRST_RELEASE
         is_supported = can_read(formats, V0_4) or self._own.relayed is not None
-        return self._is_downloading and bool(self._executor.outgoing) and is_supported
+        has_point = any(not each.source.log for each in self._executor.outgoing)
+        return self._is_downloading and has_point and is_supported
 
     def advance(self) -> float | None:
         """Run all possible steps. Return the seconds until the next try, or None if nothing is left."""
