@@ -10,7 +10,7 @@ from gitmesh.core.data.receipts import pending_restore
 from gitmesh.core.data.unassigned import is_same_path
 from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, V0_7, can_read
-from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Mesh, RestoreRequest
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.record import Record, RecordedTransfer
@@ -135,26 +135,39 @@ def _log_problem(draft: ResolutionDraft, id_: str, request: RestoreRequest, name
         return f"the server {log.server} has no backups of generation {log.generation}"
     # An assigned server's log stays on its own node, because it has the data of all its consumers.
     server, provider = assignments_by_identity(mesh).get(log.server), record.of(id_).providers[name]
-    is_former = server is not None and server.id != provider
-    if server and is_former and (request.point or not can_read(record.formats or FIRST_RELEASE, V0_7)):
-        return f"`{name}` is now at {provider}, so the log of {server.id} needs format {V0_7} and no `point`"
     if server and mesh.backup and not (mesh.backup.continuous and why_no_log(mesh, server.id) == ""):
         return f"`backup.continuous` does not cover {server.id}"
-    own = (
-        _names_left_at(record, id_, name, server.id)
-        if server and is_former
-        else _own_database_names(draft, id_, name)
-    )
-    if log.database and log.database not in own:
+    if server and server.id != provider:
+        return _former_server_problem(draft, id_, request, name, server)
+    if log.database and log.database not in _own_database_names(draft, id_, name):
         return f"{log.database} is not its database; `from` copies another service's data"
     return None
 
 
-def _names_left_at(record: Record, id_: str, name: str, server: str) -> Iterator[str]:
-    """Yield the database's names on a former server, where its present name may be another service's."""
-    identity = record.of(id_).resources[name].as_
-    yield identity
-    yield from (each.name for each in record.orphans.values() if (each.as_, each.where) == (identity, server))
+def _former_server_problem(
+    draft: ResolutionDraft, id_: str, request: RestoreRequest, name: str, server: Assignment
+) -> str | None:
+    """Accept only a database that the record shows to have been the service's on that server."""
+    record, database = draft.next_record, request.logs[name].database
+    if request.point or not can_read(record.formats or FIRST_RELEASE, V0_7):
+        provider = record.of(id_).providers[name]
+        return f"`{name}` is now at {provider}, so the log of {server.id} needs format {V0_7} and no `point`"
+    owners = {identity for identity, used in _databases_on(record, server.id) if used == database}
+    if owners != {record.of(id_).resources[name].as_}:
+        return f"`database` must name what `{name}` has left on {server.id}"
+    if not server.serves(draft.mesh.assignments[id_].environment):
+        return f"{server.id} does not serve its environment"
+    return None
+
+
+def _databases_on(record: Record, server: str) -> Iterator[tuple[str, str]]:
+    """Yield the owner's identity and the name of each present, orphaned or recently purged resource."""
+    left = [each for each in (*record.orphans.values(), *record.purging.values()) if each.where == server]
+    yield from ((each.as_, each.name or each.as_) for each in left)
+    yield from ((each.as_, each.name or each.as_) for each in record.purged.get(record.of(server).as_, ()))
+    for entry in record.assignments.values():
+        used = (each for name, each in entry.resources.items() if entry.providers.get(name) == server)
+        yield from ((each.as_, each.name or each.as_) for each in used)
 
 
 def _own_database_names(draft: ResolutionDraft, id_: str, name: str) -> Iterator[str]:
@@ -198,7 +211,9 @@ def check_transfers(draft: ResolutionDraft) -> Iterator[Refusal]:
             if node.was in participants:
                 yield transfer_pending_refusal(spec, f"node {node.name}", node.at.child("was"))
         ends = (end for part in spec.parts for end in (part.source, part.target))
-        for provider in sorted({end.provider for end in ends if end.provider and is_trusted(mesh, end.node)}):
+        providers = {end.provider for end in ends if end.provider and is_trusted(mesh, end.node)}
+        providers |= {*_replaying_servers(draft, spec)} - {spec.assignment}
+        for provider in sorted(providers):
             if provider in busy or provider not in mesh.assignments:
                 assignment = mesh.assignments.get(spec.assignment)
                 # Name the transfer that is already running, not the one that this commit would start.
@@ -206,6 +221,15 @@ def check_transfers(draft: ResolutionDraft) -> Iterator[Refusal]:
                 yield transfer_pending_refusal(
                     running, provider, assignment.at if assignment else At("mesh.yaml")
                 )
+
+
+def _replaying_servers(draft: ResolutionDraft, transfer: Transfer) -> Iterator[str]:
+    """Yield the servers whose own nodes replay their logs, for which they must stay there."""
+    replays = {(each.source.log.server, each.source.node) for each in transfer.parts if each.source.log}
+    for record in (draft.record, draft.next_record) if replays and not transfer.cancelled else ():
+        for id_, entry in record.assignments.items():
+            if (entry.as_, node_of(id_)) in replays and is_trusted(draft.mesh, node_of(id_)):
+                yield id_
 
 
 def transfer_pending_refusal(transfer: Transfer, subject: str, at: At) -> Refusal:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.assess.what_if import losses_of
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.data.orphans import purge_warning
 from gitmesh.core.data.receipts import receipt_of
-from gitmesh.core.model.record import DataOrigin, Record
+from gitmesh.core.model.record import DataOrigin, PurgedResource, Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import Endpoint, Storage, TransferPhase, TransferProgress, replaced_paths
 from gitmesh.core.plan.mesh_plan import plan_mesh
@@ -292,27 +293,49 @@ def test_the_plan_names_the_database_that_a_replay_reads():
     assert not refusals and "app_athens" in step.why[-1]
 
 
-def replay_after_a_move(log=LOG, *, more="", formats="0.7.0"):
+LEFT_BEHIND = LOG + ", database: app_athens"
+
+
+def after_a_move(log=LEFT_BEHIND, *, more="", formats="0.7.0"):
+    """Return the record after the database has left sparta, and the files that then request its log."""
     mesh = START["mesh.yaml"].replace("0.3.0", formats).replace("{url", "{continuous: 7d, url")
     moved = {"mesh.yaml": mesh, **PIN}
     record = deploy(deploy(Record(), {"mesh.yaml": mesh}).record, moved).record
-    record = deploy(end(record, "done"), moved).record
     request = f"restore: {{request: 1, logs: {{database: {{{log}}}}}, {more}}}\n"
-    return resolve_next(record, START, moved, {APP: PIN[APP] + request})
+    return deploy(end(record, "done"), moved).record, {**moved, APP: PIN[APP] + request}
 
 
 def test_a_former_servers_log_stays_on_its_node():
-    started, refusals = replay_after_a_move(LOG + ", database: app_athens")
-    (part,) = transfers(started.record)[0].parts
-    assert not refusals and part.source.node == "sparta" != part.target.node
-    assert not borrowed_passwords(started.record)
+    record, files = after_a_move()
+    started = deploy(record, files).record
+    (part,) = transfers(started)[0].parts
+    assert part.source.node == "sparta" != part.target.node and not borrowed_passwords(started)
+    assert Code.TRANSFER_PENDING in resolve_next(started, START, files, {SERVER: None})[1]
 
 
 @pytest.mark.parametrize(
-    "request_", [{"log": LOG + ", database: neighbour"}, {"more": "point: 4f2a9c1e"}, {"formats": "0.6.0"}]
+    "request_",
+    [{"log": LOG}, {"log": LOG + ", database: neighbour"}, {"more": "point: 4f2a9c1e"}, {"formats": "0.6.0"}],
 )
 def test_a_former_servers_log_is_refused_for_other_databases_and_older_nodes(request_):
-    assert replay_after_a_move(**request_)[1] == {Code.RESTORE_REFUSED}
+    record, files = after_a_move(**request_)
+    assert resolve_next(record, START, files)[1] == {Code.RESTORE_REFUSED}
+
+
+@pytest.mark.parametrize(
+    ("purged", "refusals"),
+    [
+        ((), {Code.RESTORE_REFUSED}),
+        (("app_athens",), set()),
+        (("other",), {Code.RESTORE_REFUSED}),
+        (("app_athens", "other"), {Code.RESTORE_REFUSED}),
+    ],
+)
+def test_a_former_server_must_have_had_that_database_for_this_service_alone(purged, refusals):
+    record, files = after_a_move()
+    owners = tuple(PurgedResource("sql", each, f"{each}@athens.database", "app_athens") for each in purged)
+    record = replace(record, orphans={}, purged={"postgres_sparta": owners})
+    assert resolve_next(record, START, files)[1] == refusals
 
 
 def test_a_replay_needs_its_format():
