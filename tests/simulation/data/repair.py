@@ -5,13 +5,16 @@ from __future__ import annotations
 import re
 import shutil
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from unittest.mock import patch
 
 from msgspec import to_builtins
 
 from gitmesh.app.edits.data_outcomes import data_outcomes
 from gitmesh.app.errors import CommandError
 from gitmesh.app.recover.journal import RecoveryPlan
+from gitmesh.app.remove_node import lost_run
 from gitmesh.cli.commands.recover import _next_steps
 from tests.simulation.command_line import find_command, split_advice
 from tests.simulation.coverage import READ_ONLY
@@ -106,6 +109,22 @@ def _read_plan(scene: DataScene, words: list[str]) -> None:
         scene.ledger.returns += [Return(each, scene.now, None, is_exact=False) for each in PARTS]
 
 
+@contextmanager
+def _reading_later_plans(scene: DataScene) -> Iterator[None]:
+    """`node remove --lost` shows another plan, and asks again, if a transfer's end has changed the first."""
+    preview_loss, shown = lost_run.preview_loss, []
+
+    def read(*arguments):
+        preview = preview_loss(*arguments)
+        for loss in to_builtins(preview.losses) if shown else ():
+            _accept_loss(scene, loss["assignment"], loss["data"], loss["empty"])
+        shown.append(preview)
+        return preview
+
+    with patch.object(lost_run, "preview_loss", read):
+        yield
+
+
 def _recover(scene: DataScene) -> list[str]:
     steps: list[str] = []
 
@@ -154,7 +173,8 @@ def follow(scene: DataScene, commands: Iterable[str]) -> None:
         done.append(command)
         for words in split_advice(command):
             _read_plan(scene, words[1:])
-            outcome = run_command(scene, words[1:])
+            with _reading_later_plans(scene):
+                outcome = run_command(scene, words[1:])
             if error := outcome.document.get("error"):
                 printed = [*_PRINTED.findall(error["message"]), error.get("command") or ""]
                 waiting += filter(_changes_something, map(str.strip, printed))
