@@ -310,6 +310,9 @@ def _plan_restore(
         changes |= borrow_keys(checkout.with_files(changes), id_, source, options.with_keys)
         notes = list(describe_copy(checkout.with_files(changes), id_, source))
         restore = replace(restore, copy_of=source.id, notes=notes)
+    if dropped := [name for name in skipped if unfinished and name in unfinished.origins]:
+        note = f"cancels the unfinished restore of: {', '.join(dropped)}; that may still end first"
+        restore = replace(restore, notes=[*restore.notes, note])
     return restore, checkout.differing(changes)
 
 

@@ -22,6 +22,7 @@ _RESTORE_PLAN = re.compile(
     r"^(\w+)@\w+ returns to .* \((?:replayed from .*|\w+ point (\w+))\)\n(?:.*\n)*?  replaces: ([^;]+);",
     re.MULTILINE,
 )
+_CANCELLED = re.compile(r"^  cancels the unfinished restore of: ([^;]+);", re.MULTILINE)
 
 
 @dataclass(frozen=True)
@@ -110,6 +111,10 @@ def _main(scene: DataScene) -> str:
 def _note_restore(scene: DataScene, words: Sequence[str], outcome: Outcome, began: int) -> None:
     """An interrupted restore prints no document, so read its plan."""
     restores = list(_planned_restores(scene, words, outcome.output, began))
+    for names in _CANCELLED.findall(outcome.output):
+        cancelled = {Part(each.part.service, name) for each in restores for name in names.split(", ")}
+        for each in scene.ledger.returns:
+            each.is_seen |= each.part in cancelled
     scene.ledger.returns += restores
     if outcome.exit_code == 0 and outcome.document["result"] == "running":
         scene.tick()
