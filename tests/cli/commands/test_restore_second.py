@@ -141,7 +141,7 @@ def test_databases_return_to_a_second_and_their_neighbour_loses_nothing(site, mo
     with monkeypatch.context() as patch:
         spans = (LogSpan(generation=1, start=1, end=before - 1), LogSpan(generation=1, start=before + 1))
         log = LogStatus(state=LogState.SAVING, spans=spans)
-        patch.setattr(select_log, "_covered_databases", lambda *_: {"database": log})
+        patch.setattr(select_log, "_reported_log", lambda *_: log)
         assert site.restore("shop", before, "--keep-images").exit_code == 3  # a gap
         assert site.restore("shop", before - 3600, "--keep-images").exit_code == 3  # not on this server yet
         log = LogStatus(state=LogState.SAVING, spans=(LogSpan(generation=1, start=1),), unsaved_since=60)
@@ -155,7 +155,7 @@ def test_databases_return_to_a_second_and_their_neighbour_loses_nothing(site, mo
         log = LogStatus(
             state=LogState.SAVING, spans=(LogSpan(generation=1, start=1),), unlogged=("shop_athens",)
         )
-        patch.setattr(select_log, "_covered_databases", lambda *_: {"database": log})
+        patch.setattr(select_log, "_reported_log", lambda *_: log)
         at = f"--at={datetime.fromtimestamp(before, UTC):%F %T}"
         unconfirmed = gitmesh(world, "restore", "shop", at)
         assert unconfirmed.exit_code and "unlogged" in unconfirmed.output, unconfirmed.output
@@ -273,8 +273,8 @@ def test_second_during_a_move_back_is_not_read_from_the_outdated_copy(site):
     site.sql("shop", "INSERT INTO orders VALUES (2)")
     after = present_second(world)
     site.sql("shop", "INSERT INTO orders VALUES (3)")
-    exits = [site.restore("shop", each, "--keep-images").exit_code for each in (away, during, after)]
-    assert exits == [3, 3, 0]
+    assert site.restore("shop", away, "--keep-images", "--dry-run").exit_code == 0  # from the other server
+    assert [site.restore("shop", each, "--keep-images").exit_code for each in (during, after)] == [3, 0]
     assert not site.settle() and site.orders("shop") == [1, 2]
 
 
