@@ -12,6 +12,7 @@ from gitmesh.app.remove_node import lost_run, waits
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.transfer import TransferPhase, TransferProgress
 from gitmesh.host.data.drivers import directory
+from gitmesh.host.pull.backups.application_backup import ApplicationBackup
 from gitmesh.host.pull.backups.mesh_backup import MeshBackup
 from tests.app.logged_site import ADDRESSES, REMOVE, lose_server, site  # noqa: F401 - a fixture
 from tests.cli.commands.database_site import stop_daemons  # noqa: F401 - a fixture
@@ -234,6 +235,8 @@ def test_old_copy_is_kept_if_its_directory_cannot_be_renamed(site, case):
     else:
         site.world.edit("mesh.yaml", ["gitmesh"], "0.6.0")
         site.settle()
+    # The stand-in server gets its new address only after the move, so a backup until then would fail.
+    site.patch.setattr(ApplicationBackup, "due_times", lambda _: {})
     site.move_server("sparta", *VOTED)
     site.server.stop()
     site.server.address, site.server_id = ADDRESSES["sparta"], "postgres@sparta"
