@@ -220,6 +220,7 @@ def test_staging_and_its_preview_are_named_and_judged_apart(scene):
 def test_outcomes_decide_about_a_release_that_is_replaced_between_two_runs(scene):
     scene.shop.place()
     scene.merge()
+    scene.settle()  # an outcome says nothing about the replicas, so they must be gone first
     numbers = []
     for version, fault in ((2, ""), (3, "crashes"), (4, "")):
         numbers.append(scene.release(version, fault))
