@@ -52,8 +52,6 @@ class MergeScope(Struct, frozen=True, kw_only=True):
     """Those of them that get a new value for a secret."""
     copies: Sequence[str] = ()
     """Their copies before and after it. Each must run the change, or be gone."""
-    dropped: Sequence[str] = ()
-    """The copies that its own edits remove."""
     nodes: Sequence[str] = ()
     """The nodes that it altered apart from those services."""
     commit: str = ""
@@ -160,10 +158,6 @@ def judge_merge(scope: MergeScope, expected: Expectation, status: MeshStatus) ->
     verdict = judge(expected, Evidence(status, is_descendant=True, began=scope.time, probes=probes))
     lost = dict.fromkeys((id_ for id_ in scope.running if id_ not in status.services), "is not assigned")
     lost |= {each.subject: each.detail for each in verdict.gaps_of(GapKind.REPLACED)}
-    returned = {module_of(id_): node_of(id_) for id_ in scope.dropped if id_ in status.services}
-    for id_ in scope.services:
-        if node := returned.get(module_of(id_)):
-            lost.setdefault(id_, f"has a copy on {node} again")
     if lost:
         replaced = [f"{id_} now {detail}" for id_, detail in lost.items()]
         return replace(judge_replaced((), replaced), replaced_services=lost.keys())

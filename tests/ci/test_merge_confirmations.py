@@ -3,8 +3,8 @@
 import pytest
 
 from gitmesh import __version__
-from gitmesh.app.ci import change_edits
 from gitmesh.app.status.query import read_status
+from gitmesh.app.workspace import change_edits
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.handed_secrets import seal_handed
 from tests.ci.merge_scene import running_scene

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -27,6 +26,17 @@ class RejectedPost(Struct, frozen=True):
     delay: int
 
 
+class Replacement(Struct):
+    """What later commits have replaced of a change, in any deployment up to the numbered `approval`."""
+
+    approval: int = 0
+    edits: list[str] = field(default_factory=list)
+    services: set[str] = field(default_factory=set)
+    """The names of the services that have lost an effect of the change."""
+    is_early: bool = False
+    """Whether even its first deployment lacked a part of it."""
+
+
 class MergedChange(Struct, kw_only=True):
     """A pull request or a pushed commit, which moved main from `base` to `commit` and is followed `since`."""
 
@@ -43,10 +53,7 @@ class MergedChange(Struct, kw_only=True):
     """The commits of the changes that share a service with it."""
     refusals: set[tuple[str, str]] | None = None
     """The code and subject of each refusal that it has introduced, once main has been refused."""
-    replaced_files: tuple[tuple[str, ...], Sequence[str]] = ((), ())
-    """The files in which later commits have replaced its edits, and the services that depend on those."""
-    overridden_at: tuple[str, Sequence[str]] = ("", ())
-    """A deployed commit, and the services in which later commits have overridden the change there."""
+    replacement: Replacement = field(default_factory=Replacement)
     revertible_at: tuple[str, bool] = ("", False)
     """A commit of main, and whether a revert would work there."""
 

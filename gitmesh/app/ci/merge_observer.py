@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import cached_property
+from itertools import takewhile
 
 from msgspec.structs import replace
 
-from gitmesh.app.ci.change_edits import ChangeEdits
-from gitmesh.app.ci.ledger import MergedChange
+from gitmesh.app.ci.ledger import MergedChange, Replacement
 from gitmesh.app.ci.merge_scope import find_scope
 from gitmesh.app.status.mesh_status import deployment_status
 from gitmesh.app.status.published import PublishedMesh, fetch_into_cache
 from gitmesh.app.status.service_history import ServiceHistory
 from gitmesh.app.waiting.pushed_change import replaced_edits, tolerating_earlier_failures
+from gitmesh.app.workspace.change_edits import ChangeEdits
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.assess.history import HistoryEntry, with_outcomes
 from gitmesh.assess.merge_result import (
@@ -92,6 +93,9 @@ class MergeObserver:
             result, replaced = self._judge_undeployed(change), self._replaced_paths(change, self._tip)
             if replaced and (result.is_final or replaced == self._paths(change)):
                 return judge_replaced((), self._replaced(change, self._tip))
+            may_be_hidden = result.is_final and change.commit != self._tip
+            if may_be_hidden and (overridden := self._edits(change).overridden_services(self._tip)):
+                return judge_replaced((), _describe_overrides(overridden))
             return result
         if not self._paths(change):
             return _NO_SERVICE
@@ -118,63 +122,41 @@ class MergeObserver:
     def _judge_deployed(self, change: MergedChange) -> MergeResult:
         """Judge the services in which no later commit has replaced the change. Only they can still fail."""
         scope = self._scope_of(change)
-        commits = self._first_and_last_deployed(scope)
-        replaced = list(dict.fromkeys(edit for each in commits for edit in self._replaced(change, each)))
+        replacement = self._replacement(change, scope)
+        replaced, is_whole = list(replacement.edits), not replacement.services
         if not (scope.services or scope.nodes or replaced):
             return _NO_SERVICE
-        gone = self._replaced_services(change, scope) if replaced else ()
-        rest = scope.without(gone) if replaced else scope
+        lost = [id_ for id_ in scope.services if module_of(id_) in replacement.services]
+        rest = scope.without(lost) if replaced else scope
         while rest.services or not replaced:
             status = self._status(self._recent_enough(scope))
             expected = tolerating_earlier_failures(expect_merge(rest, status), self._published.checkout.mesh)
             result = judge_merge(rest, expected, status)
-            if result.state is ChangeState.WAITING:
-                return result
-            lost = result.replaced_services or [
-                e for e in self._overridden(change, scope) if e in rest.services
-            ]
-            if not (lost or result.is_final):
-                return result
-            if not lost:
-                is_whole = not gone and rest.services == scope.services
-                return result if is_whole else self._judge_replaced(change, scope, replaced, result)
-            replaced += result.replaced or [f"a later commit overrides its effect on {id_}" for id_ in lost]
-            rest = rest.without(lost)
+            if not result.replaced_services:
+                is_own = is_whole or not result.is_final
+                return result if is_own else self._judge_replaced(change, scope, replaced, result)
+            replaced += result.replaced
+            rest, is_whole = rest.without(result.replaced_services), False
         return self._judge_replaced(change, scope, replaced)
 
-    def _first_and_last_deployed(self, scope: MergeScope) -> list[str]:
-        """An edit that its first deployment lacked is outside the scope, even if a later one restores it."""
-        first = (each.commit for each in self._history.approvals if each.seq == scope.approval)
-        return list(dict.fromkeys((*first, self._deployed_commit)))
-
-    def _replaced_services(self, change: MergedChange, scope: MergeScope) -> Collection[str]:
-        """Return the services that depend on the files whose edits are replaced.
-
-        Those that were replaced before their deployment are outside the scope, and have only a name.
-        """
-        commits = self._first_and_last_deployed(scope)
-        replaced = {path for each in commits for path in self._replaced_paths(change, each)}
-        paths = tuple(each for each in self._paths(change) if each in replaced)
-        if paths == self._paths(change):
-            return scope.services
-        if change.replaced_files[0] != paths:
-            names = self._edits(change).services_altered_by(paths)
-            in_scope = [e for e in scope.services if names is None or module_of(e) in names]
-            undeployed = (names or set()) - set(map(module_of, in_scope))
-            change.replaced_files = (paths, [*in_scope, *sorted(undeployed)])
-        return change.replaced_files[1]
-
-    def _overridden(self, change: MergedChange, scope: MergeScope) -> Sequence[str]:
-        commit = self._deployed_commit
-        if change.overridden_at[0] != commit:
-            change.overridden_at = commit, self._overridden_services(change, scope, commit)
-        return change.overridden_at[1]
-
-    def _overridden_services(self, change: MergedChange, scope: MergeScope, commit: str) -> list[str]:
-        if change.commit == commit:
-            return []
-        parts = {id_: scope.parts_of(id_) for id_ in scope.services}
-        return self._edits(change).overridden_services(self._first_and_last_deployed(scope)[0], commit, parts)
+    def _replacement(self, change: MergedChange, scope: MergeScope) -> Replacement:
+        """Compare each deployment with the change once. A node may skip the one that restores a value."""
+        found, names = change.replacement, set(map(module_of, scope.services))
+        first = max(found.approval + 1, scope.approval)
+        for approval in reversed(list(takewhile(lambda each: each.seq >= first, self._history.approvals))):
+            if approval.commit != change.commit:
+                edits = self._replaced(change, approval.commit)
+                lost = self._edits(change).overridden_services(
+                    approval.commit, names, is_edited_again=bool(edits)
+                )
+                if edits and self._replaced_paths(change, approval.commit) == self._paths(change):
+                    lost |= names
+                edits = edits or _describe_overrides(lost - found.services)
+                found.edits += [each for each in edits if each not in found.edits]
+                found.services |= lost
+                found.is_early |= bool(edits) and approval.seq == scope.approval
+            found.approval = approval.seq
+        return found
 
     def _judge_replaced(
         self, change: MergedChange, scope: MergeScope, edits: Sequence[str], rest: MergeResult | None = None
@@ -234,7 +216,7 @@ class MergeObserver:
         return [each for each in undeployed if self._paths(each)] or undeployed
 
     def _edits(self, change: MergedChange) -> ChangeEdits:
-        return ChangeEdits(self._cache, change, self._state.record)
+        return ChangeEdits(self._cache, change.base, change.commit, self._state.record)
 
     def _is_on_main(self, change: MergedChange) -> bool:
         return is_ancestor(self._cache, change.commit, self._tip)
@@ -261,9 +243,7 @@ class MergeObserver:
         """Return the change's entries in `gitmesh history`, or none if it was replaced before it deployed."""
         found = self._history.entries(lambda id_: id_ in scope.services, after=scope.approval - 1)
         entries = [replace(e, parts=scope.parts_of(e.service)) for e in found if e.approval == scope.approval]
-        if not entries or self._replaced(change, entries[0].commit):
-            return []
-        if self._overridden_services(change, scope, entries[0].commit):
+        if not entries or change.replacement.is_early:
             return []
         return with_outcomes(entries, self._status(frozenset()), {})
 
@@ -304,3 +284,7 @@ class MergeObserver:
     @cached_property
     def _history(self) -> ServiceHistory:
         return ServiceHistory(self._cache, self._state.seen.commit or "", self._state.record)
+
+
+def _describe_overrides(names: Iterable[str]) -> list[str]:
+    return [f"a later commit overrides its effect on {name}" for name in sorted(names)]

@@ -9,10 +9,10 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.app.ci.change_edits import ChangeEdits
 from gitmesh.app.ci.ledger import MergedChange
 from gitmesh.app.status.service_history import ServiceHistory
 from gitmesh.app.waiting.pushed_change import new_images
+from gitmesh.app.workspace.change_edits import ChangeEdits
 from gitmesh.app.workspace.deploy_files import deploy_files
 from gitmesh.assess.history import HistoryEvent
 from gitmesh.assess.merge_result import MergeScope
@@ -47,7 +47,7 @@ class _Effect(Struct, frozen=True):
 def find_scope(cache: Path, change: MergedChange, history: ServiceHistory) -> MergeScope:
     """Return the scope of a deployed change. Raises `RepoError`."""
     approval = _first_approval(cache, change, history)
-    edits = ChangeEdits(cache, change, record_at(cache, f"{approval.at}^"))
+    edits = ChangeEdits(cache, change.base, change.commit, record_at(cache, f"{approval.at}^"))
     old, new = next(history.revisions_around([approval]))
     deployed = altered_revisions(old, new)
     own = _own_effect(edits, approval, history, old, new)
@@ -74,7 +74,6 @@ def find_scope(cache: Path, change: MergedChange, history: ServiceHistory) -> Me
         copies=sorted(
             {id_ for lead in deployed.keys() & {*own.altered, *parts} for id_ in _copies(lead, old, after)}
         ),
-        dropped=sorted(_all_copies(before) - _all_copies(after)),
         nodes=sorted(edited_nodes if own.altered else edited_nodes | changed_nodes),
         images=new_images(before, after, assigned),
         running=[id_ for id_ in assigned if not after.assignments[id_].stopped],
@@ -95,11 +94,11 @@ def _own_effect(
     edits: ChangeEdits, approval: PastApproval, history: ServiceHistory, old: _Revisions, new: _Revisions
 ) -> _Effect:
     """Tell the change from the others in `approval`, which has turned the revisions `old` into `new`."""
-    change, previous = edits.change, history.commit_before(approval)
-    if not previous or (previous, approval.commit) == (change.base, change.commit):
+    previous = history.commit_before(approval)
+    if not previous or (previous, approval.commit) == (edits.base, edits.commit):
         return _effect_between(old, new, approval.paths)
 
-    edited = changed_files(edits.cache, change.base, change.commit)
+    edited = changed_files(edits.cache, edits.base, edits.commit)
     if sides := _isolate_change(edits, previous, approval.commit):
         paths = [path for path in approval.paths if sides[0].get(path) != sides[1].get(path)]
         own = _effect_between(read_revisions(sides[0]), read_revisions(sides[1]), paths)
@@ -127,7 +126,8 @@ def _isolate_change(edits: ChangeEdits, previous: str, deployed: str) -> tuple[_
     """
     last, first = edits.open(deployed), edits.open(previous)
     pairs = (
-        edits.accepted_sides(deployed),
+        # A repair also answers for what the file that it corrects has held back.
+        edits.accepted_sides(deployed) if edits.after.resolve()[1] else (edits.before, edits.after),
         (edits.reverted_in(last), last),
         (first, edits.applied_to(first)),
     )
@@ -176,10 +176,6 @@ def _hosts(revisions: Mapping[str, Revision], name: str) -> set[str]:
 def _copies(lead: str, old: Mapping[str, Revision], after: Mesh) -> Iterator[str]:
     yield from old[lead].copies if lead in old else ()
     yield from copy_ids(after.assignments[lead]) if lead in after.assignments else ()
-
-
-def _all_copies(mesh: Mesh) -> set[str]:
-    return {id_ for each in mesh.assignments.values() for id_ in copy_ids(each)}
 
 
 def _is_edited(edits: ChangeEdits, path: str) -> bool:

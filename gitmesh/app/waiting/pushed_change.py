@@ -9,6 +9,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.app.nodes.site import Site
+from gitmesh.app.workspace.change_edits import ChangeEdits
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.demo_clone import demo_folder
 from gitmesh.app.workspace.local_git import committed_bytes, git_output
@@ -171,9 +172,12 @@ class LaterCommits(Struct):
         # Commits that change nothing together, such as a change and its revert, are never deployed.
         later = deployed if is_descendant else _MAIN
         folder = self.clone.folder
-        return is_descendant, list(
-            replaced_edits(folder, main_before(folder, self.commit), self.commit, later)
-        )
+        base = main_before(folder, self.commit)
+        replaced = list(replaced_edits(folder, base, self.commit, later))
+        if not replaced and base != self.commit and _changed_paths(folder, self.commit, later):
+            overridden = ChangeEdits(folder, base, self.commit).overridden_services(later)
+            replaced = [f"configuration of {name}" for name in sorted(overridden)]
+        return is_descendant, replaced
 
 
 def replaced_edits(

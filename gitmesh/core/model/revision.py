@@ -132,7 +132,7 @@ def secret_version(generation: int, handed_sha256: str | None) -> str:
 
 def copy_digest(spec: Json) -> str:
     """Return the digest of an encoded `AssignmentSpec`, without what it does for other services."""
-    return _digest(_own_spec(spec))
+    return _digest(own_spec(spec))
 
 
 def request_digest(consumer: Json) -> str:
@@ -203,7 +203,7 @@ def _add_secrets(revisions: dict[str, Revision], secrets: Mapping[str, _Secret])
 @lru_cache(maxsize=4096)  # most of a node's assignments are the same in its next deployment
 def _read_copy(blob: bytes) -> CopyRevision | None:
     with suppress(*_MALFORMED):
-        spec = _own_spec(msgspec.json.decode(blob))
+        spec = own_spec(msgspec.json.decode(blob))
         containers = sorted(spec.get("containers", {}).items(), key=lambda each: not each[1].get("publish"))
         return CopyRevision(
             digest=_digest(spec),
@@ -229,7 +229,8 @@ def _read_consumers(blob: bytes) -> list[tuple[str, str, str, Json]]:
     return found
 
 
-def _own_spec(spec: Json) -> Json:
+def own_spec(spec: Json) -> Json:
+    """Return an encoded `AssignmentSpec` without the keys that are no part of a revision."""
     directories, provisions, jobs = (spec.get(key, {}) for key in ("directories", "provides", "jobs"))
     return _without(spec, _NOT_OF_COPY) | {
         "directories": {name: _without(each, _NOT_OF_DIRECTORY) for name, each in directories.items()},
