@@ -27,7 +27,7 @@ def in_process_git() -> Iterator[None]:
     lock = threading.Lock()  # like git, a push must compare and update a ref in one step
 
     def run(arguments: Sequence[str], url: str, repo: Path | None, *more) -> subprocess.CompletedProcess[str]:
-        play, output = _HANDLERS.get(arguments[0]), None
+        play, output = _listing if "^refs/*" in arguments else _HANDLERS.get(arguments[0]), None
         if play is not None and url.startswith("file://"):
             end = arguments.index("--")
             with lock, suppress(pygit2.GitError, KeyError, OSError):
@@ -56,6 +56,11 @@ def _ls_remote(origin, _here, _options, patterns: Sequence[str]) -> str:
         for ref, commit in refs
         if not patterns or any(_map_ref(ref, each) for each in patterns)
     )
+
+
+def _listing(origin, _here, _options, _specs: Sequence[str]) -> str:
+    packets = [*(f"{commit} {ref}" for ref, commit in _refs(origin).items()), "0000"]
+    return "".join(f"packet: fetch< {each}\n" for each in packets)
 
 
 def _fetch(origin, here, options: Sequence[str], specs: Sequence[str]) -> str | None:

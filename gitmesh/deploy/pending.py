@@ -15,7 +15,7 @@ from gitmesh.core.model import size_limits
 from gitmesh.deploy.content import RECORD_PATH, shard_digests
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.repo.git.objects import MalformedCommitError, read_files, write_commit
-from gitmesh.repo.git.transport import Update, fetch, push, remote_refs
+from gitmesh.repo.git.transport import Update, fetch, push
 from gitmesh.trust import canonical
 from gitmesh.trust.document_bytes import from_payload
 from gitmesh.trust.documents import Approval, Role, Root, SourceCommit
@@ -75,8 +75,6 @@ class ApprovalQueue(Struct, frozen=True):
 
 def fetch_pending(origin: Origin, root: Root, min_seq: int) -> ApprovalQueue:
     """Fetch the approval queue, skipping published approvals (below `min_seq`). Raises `RepoError`."""
-    if APPROVAL_REF not in remote_refs(origin.url, [APPROVAL_REF], access=origin.access):
-        return ApprovalQueue()
     commit = fetch(origin.cache, origin.url, [APPROVAL_REF], access=origin.access).get(APPROVAL_REF, "")
     try:
         blobs = read_files(origin.cache, commit, size_limits.HEAD) if commit else {}

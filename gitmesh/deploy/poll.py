@@ -1,6 +1,6 @@
 """Decide with one git connection whether `gitmesh deploy --if-changed` has work to do.
 
-Keep this module's imports light: a timer runs it twice a minute.
+Keep this module's imports light: a timer runs it up to twice a minute.
 """
 
 from __future__ import annotations
@@ -14,8 +14,10 @@ from gitmesh import fsops
 from gitmesh.core.model.heartbeat import TIMER_SECONDS
 from gitmesh.repo.git.transport import Access, remote_refs
 
-_WATCHED = ("refs/heads/*", "refs/gitmesh/approval")
+_WATCHED = ("refs/heads/main", "refs/gitmesh/approval", "refs/gitmesh/fresh")
 _MAX_PAUSE_SECONDS = 300
+_UNFINISHED_PAUSE_SECONDS = TIMER_SECONDS - 10
+"""Short enough that a job which starts once a minute is due every time."""
 
 
 class Poll(msgspec.Struct, frozen=True):
@@ -39,11 +41,13 @@ def poll_origin(cache: Path, origin: str, access: Access | None, now: int) -> Po
     Renewals and node reports need deploys too. Most reports follow a change, so the pause between deploys
     grows with the time since the last change. The node's polls end it early (`host.pull.poll_script`).
     """
-    refs = remote_refs(origin, _WATCHED, access=access)
+    if not _poll_path(cache).exists():  # the node's poll has just seen a change
+        return Poll({}, now, now)
+    refs = remote_refs(origin, _WATCHED, access=access, cache=cache)
     with suppress(OSError, msgspec.DecodeError):
         last = msgspec.json.decode(_poll_path(cache).read_bytes(), type=Poll)
         if last.refs == refs:
-            longest = TIMER_SECONDS if last.is_unfinished else _MAX_PAUSE_SECONDS
+            longest = _UNFINISHED_PAUSE_SECONDS if last.is_unfinished else _MAX_PAUSE_SECONDS
             pause = min((last.at - last.since) // 4, longest)
             return None if last.at <= now < last.at + pause else Poll(refs, min(last.since, now), now)
     return Poll(refs, now, now)

@@ -67,7 +67,7 @@ class Mailbox(Struct):
     def connect(cls, cache: Path, url: str, access: Access | None, also: Sequence[str] = ()) -> Mailbox:
         """List the vault's mailbox refs and those in `also`. Raises `RepoError`."""
         patterns = [*(f"{each}*" for each in (CONFIRMS, SEALED)), BACKUP, REVEAL, *also]
-        return cls(cache, url, access, remote_refs(url, patterns, access=access))
+        return cls(cache, url, access, remote_refs(url, patterns, access=access, cache=cache))
 
     def names(self, prefix: str) -> tuple[str, ...]:
         found = (ref.removeprefix(prefix) for ref in sorted(self.listed) if ref.startswith(prefix))

@@ -57,8 +57,8 @@ class _StandIn:
         """Deploy a new commit or advance a rollout. The next run posts the result, and reports any error."""
         controller, last = replace(self._controller, now=int(time.time()), restored=False), self.result
         with suppress(RepoError, CommandError, LeftToCiError):
-            tip = remote_refs(controller.origin, [_MAIN], access=controller.access).get(_MAIN)
-            if tip != last.commit or last.rollout is not None:
+            listed = remote_refs(controller.origin, [_MAIN], access=controller.access, cache=controller.cache)
+            if listed.get(_MAIN) != last.commit or last.rollout is not None:
                 new = run_deploy(controller, 0)
                 self.result = replace(new, pushed=tuple(dict.fromkeys([*last.pushed, *new.pushed])))
 
@@ -78,7 +78,13 @@ def deploy_with_feedback(controller: Controller, wait_seconds: float) -> DeployR
 
 
 def has_pending_feedback(controller: Controller) -> bool:
-    """Return whether the forge still awaits a commit's result, so that another run should follow soon."""
+    """Return whether the forge still awaits a commit's result, so that another run should follow soon.
+
+    GitLab always may, because no watched ref announces a merge request whose check output must be relayed.
+    """
+    with suppress(OSError, ValueError, ForgeError):
+        if isinstance(open_status_forge(), GitLab):
+            return True
     changes = FeedbackLedger.load(controller.cache).changes
     return any(each.state is ChangeState.WAITING and not each.rejected for each in changes)
 

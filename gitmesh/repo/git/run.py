@@ -200,14 +200,24 @@ def query_git(
 
 
 def run_git(
-    arguments: Sequence[str], url: str, repo: Path | None, limits: ResourceLimits, access: Access
+    arguments: Sequence[str],
+    url: str,
+    repo: Path | None,
+    limits: ResourceLimits,
+    access: Access,
+    trace: Mapping[str, str] | None = None,
 ) -> subprocess.CompletedProcess[str]:
-    """Run git under resource limits. A timeout or Ctrl-C kills its whole process group."""
+    """Run git under resource limits. A timeout or Ctrl-C kills its whole process group.
+
+    `trace` has the variables of a listing, which shares `repo` with other processes and leaves nothing in it.
+    """
     command, env = git_invocation(arguments, url, repo, limits, access)
     try:
-        return run_detached(command, env, limits.seconds + _user_connect_seconds(url, access))
+        return run_detached(
+            command, {**env, **(trace or {})}, limits.seconds + _user_connect_seconds(url, access)
+        )
     except BaseException:
-        if repo:
+        if repo and not trace:
             remove_git_leftovers(repo)
         raise
 

@@ -16,7 +16,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from gitmesh.repo.git.error_messages import (
     classify_git_error,
@@ -26,6 +25,7 @@ from gitmesh.repo.git.error_messages import (
     push_failure,
 )
 from gitmesh.repo.git.ref_files import loose_refs
+from gitmesh.repo.git.ref_listing import TRACE_VARIABLES, listing_arguments, traced_refs, without_trace
 from gitmesh.repo.git.run import (
     AS_RECEIVER,
     OWN_CONFIG,
@@ -179,8 +179,7 @@ def fetch(
     done = run(_exact_refspecs(pairs) if exact else _optional_refspecs(pairs))
     if exact and done.returncode and _MISSING_REF.search(done.stderr):
         folders = sorted({f"{source.rpartition('/')[0]}/*" for source in pairs})
-        same_way = replace(access, config=access.config or repo / OWN_CONFIG)
-        listed = remote_refs(remote_url, folders, limits, same_way)
+        listed = remote_refs(remote_url, folders, limits, access, cache=repo)
         pairs = {source: target for source, target in pairs.items() if "*" in source or source in listed}
         if not pairs:
             return {}
@@ -276,19 +275,38 @@ def remote_refs(
     patterns: Sequence[str] = (),
     limits: ResourceLimits | None = None,
     access: Access | None = None,
+    *,
+    cache: Path | None = None,
 ) -> dict[str, str]:
-    """Return commits by remote ref, filtered by optional git-ls-remote `patterns`.
+    """Return commits by remote ref, filtered by optional `patterns`. Raises `RemoteError`.
 
-    The remote advertises all of its refs, so nodes use `fetch` instead. Raises `RemoteError`.
+    The remote sends all of its refs, unless git has a working repository as `cache`. That is only read.
     """
     _validate_ref_names(patterns)
-    url = _absolute_url(url)
+    url, limits, access = _absolute_url(url), limits or ResourceLimits(), access or Access()
+    if cache is not None and (listed := _list_by_prefix(cache, url, patterns, limits, access)) is not None:
+        return listed
     arguments = ["ls-remote", "--refs", "--quiet", "--", url, *patterns]
-    done = run_git(arguments, url, None, limits or ResourceLimits(), access or Access())
+    done = run_git(arguments, url, None, limits, access)
     if done.returncode:
-        raise classify_git_error(done.stderr, url, None, config=(access or Access()).config)
+        raise classify_git_error(done.stderr, url, None, config=access.config)
     lines = (line.split("\t", 1) for line in done.stdout.splitlines())
     return {name: commit for commit, name in lines}
+
+
+def _list_by_prefix(
+    cache: Path, url: str, patterns: Sequence[str], limits: ResourceLimits, access: Access
+) -> dict[str, str] | None:
+    """Return the remote's matching refs, or None if `cache` is unusable or git's trace is unreadable."""
+    if not (cache / "HEAD").exists():
+        return None
+    done = run_git(listing_arguments(url, patterns), url, cache, limits, access, TRACE_VARIABLES)
+    if not done.returncode:
+        return traced_refs(done.stderr, patterns)
+    error = classify_git_error(without_trace(done.stderr), url, cache)
+    if isinstance(error, DamagedRepoError):
+        return None
+    raise error
 
 
 def _validate_ref_names(refs: Iterable[str]) -> None:

@@ -189,6 +189,23 @@ def test_row_31_repeated_large_fetches_do_not_fill_disk(served: Path, own: Path)
     assert len(read_files(own, found[ATHENS])["slice.json"]) == 1 << 20
 
 
+@pytest.mark.parametrize("state", ["new", "damaged", "missing", "silent"])
+def test_listing_by_prefix_equals_the_full_listing(served: Path, tmp_path: Path, monkeypatch, state) -> None:
+    cache, patterns = tmp_path / "listing.git", [ATHENS, "refs/heads/*", "refs/absent"]
+    git(served, "update-ref", f"{ATHENS}2", ATHENS)
+    if state != "missing":
+        init_bare(cache)
+    if state == "damaged":
+        (cache / "HEAD").write_text("damaged")
+    if state == "silent":
+        monkeypatch.setattr("gitmesh.repo.git.transport.TRACE_VARIABLES", {})
+    before = sorted(cache.rglob("*"))
+    assert remote_refs(str(served), patterns, cache=cache) == remote_refs(str(served), patterns) != {}
+    assert sorted(cache.rglob("*")) == before
+    with pytest.raises(RemoteError):
+        remote_refs(str(tmp_path / "gone"), patterns, cache=cache)
+
+
 def test_remote_refs(served: Path) -> None:
     assert remote_refs(str(served), [ATHENS]) == {ATHENS: git(served, "rev-parse", ATHENS)}
     assert len(remote_refs(str(served))) == 4
