@@ -34,8 +34,6 @@ from gitmesh.repo.git.transport import (
     fetch,
     init_bare,
     push,
-    remote_refs,
-    up_to_date_refs,
 )
 from gitmesh.trust.document_bytes import unverified_document
 from gitmesh.trust.documents import FRESH_REF, MOVED_REF, WHOLE_REF, Approval, node_ref, shard_ref
@@ -45,6 +43,7 @@ LAST_WHOLE, LAST_MAIN = "refs/last/whole", "refs/last/main"
 _ALL_REFS_LIMITS = ResourceLimits(seconds=1800)
 """A mesh of 10,000 nodes has as many refs, and git needs minutes to transfer them."""
 _MAIN = "refs/heads/main"
+DEFAULT_BRANCH_REFS = ("refs/heads/deploy", WHOLE_REF)
 _ABSENT = ""
 """The push lease for a ref that must not exist yet."""
 _AUTHOR = "deploy"
@@ -78,21 +77,24 @@ def fetch_main(cache: Path, origin: str, access: Access | None = None) -> str | 
     return fetch(cache, origin, [_MAIN], access=access).get(_MAIN)
 
 
-def fetch_deploy_refs(
+def fetch_with_main(
     cache: Path, origin: str, branch: Sequence[str], access: Access | None = None, *, readers: bool = True
-) -> FetchedRefs:
-    """Fetch origin's deploy refs into `cache`, including node and shard refs if `readers` is set.
+) -> tuple[str | None, dict[str, str]]:
+    """Return main's tip and the deploy refs, including node and shard refs if `readers` is set.
 
-    Only the controller sets it. Its node files are read on access, because it needs few of them.
+    A single connection gives a consistent snapshot.
     """
+    if not cache.exists():
+        init_bare(cache)
     patterns = (*branch, FRESH_REF, MOVED_REF, *((shard_ref("*"), node_ref("*")) if readers else ()))
-    listed = remote_refs(origin, patterns, access=access)
-    # Fetch all refs or none, because a single connection gives a consistent snapshot.
-    refs = (
-        listed
-        if up_to_date_refs(cache, listed) == listed
-        else fetch(cache, origin, sorted(listed), _ALL_REFS_LIMITS, access)
-    )
+    refs = fetch(cache, origin, [_MAIN, *patterns], _ALL_REFS_LIMITS, access)
+    return refs.pop(_MAIN, None), refs
+
+
+def open_deploy_refs(
+    cache: Path, refs: Mapping[str, str], branch: Sequence[str], *, readers: bool = True
+) -> FetchedRefs:
+    """Read the deploy in `refs`. With `readers`, node files are read on access: few of them are needed."""
     tip = next((refs[ref] for ref in (WHOLE_REF, *branch) if ref in refs), None)
     if tip is None:
         return FetchedRefs(refs, None, {})
