@@ -2,8 +2,8 @@
 
 A backup is encrypted to the vault and the recovery keys, and has a manifest that the vault signs. Anyone can
 encrypt to a public key, so without the signature anyone with mailbox access could plant a store (S52). New
-values are backed up before they are distributed. If the mailbox rejects only the backup, each run warns and
-continues, because blocking nodes is worse than lacking a copy.
+values are backed up in the push that distributes them. If the mailbox rejects only the backup, each run warns
+and continues, because blocking nodes is worse than lacking a copy.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Run the vault during its node's pull: generate the approved secrets and seal them.
 
 Keys, secrets, generation rules and recipients come only from approved slices. Everything is stored locally,
-then backed up, then published, and is republished byte for byte until it has to change.
+then backed up and published, and is republished byte for byte until it has to change.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import traceback
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct, field
@@ -342,8 +343,8 @@ class _VaultRun(Struct, frozen=True):
             *update.handed.reuse_warnings(),
             *sealed.remarks,
         ]
-        state = self._save_and_back_up(replace(state, indexes=sealed.indexes))
-        self._publish_sealed(sealed.files, incoming)
+        state = self._save_and_publish(replace(state, indexes=sealed.indexes), sealed.files, incoming)
+        self._delete_departed()
         self._publish_reveals(state, update.contents.current)
         self.result.sealed = sealed.files
         self.result.remarks += self.mailbox.remarks
@@ -385,8 +386,14 @@ class _VaultRun(Struct, frozen=True):
                 f"the vault's existing store is missing from {self.place}; recover the store: {RECOVER}"
             )
 
-    def _save_and_back_up(self, state: VaultState) -> VaultState:
-        """Write the state and back up the store to the mailbox if it changed. Return the written state."""
+    def _save_and_publish(
+        self, state: VaultState, sealed: Mapping[str, Mapping[str, bytes]], incoming: IncomingConfirms
+    ) -> VaultState:
+        """Write the state, and push the store's backup and the `sealed` refs if they changed.
+
+        Comparing with the mailbox lets the next run complete an interrupted one. Return the written state.
+        """
+        is_backup_failing = last_backup_number(self.mailbox, self.approved_secrets) < state.backup.seq
         try:
             state, files = prepare_backup(
                 self.mailbox,
@@ -400,10 +407,19 @@ class _VaultRun(Struct, frozen=True):
             files = None
             self.result.remarks.append(NEWER_BACKUP_MESSAGE)
         self.store.write_state(state.to_json())
-        if files is None:
-            return state
+        changed = {
+            f"{SEALED}{node}": each
+            for node, each in sealed.items()
+            if incoming.published.get(node, ({}, None))[0] != each
+        }
+        backup = {} if files is None else {BACKUP: files}
+        if backup and changed and not is_backup_failing:
+            with suppress(RepoError):  # the host may reject the whole push because of the backup
+                self.mailbox.put(backup | changed, self.now)
+                return state
+        self.mailbox.put(changed, self.now)
         try:
-            self.mailbox.put({BACKUP: files}, state.backup.issued)
+            self.mailbox.put(backup, self.now)
         except RepoError as error:
             self.result.remarks.append(f"the store could not be backed up to the mailbox: {error.message}")
         return state
@@ -425,17 +441,8 @@ class _VaultRun(Struct, frozen=True):
         if found.revealed != state.revealed:
             self.store.write_state(replace(state, revealed=found.revealed).to_json())
 
-    def _publish_sealed(self, sealed: Mapping[str, Mapping[str, bytes]], incoming: IncomingConfirms) -> None:
-        """Push changed `sealed` refs, and delete those of revoked or removed nodes.
-
-        Comparing with the mailbox lets the next run complete an interrupted one.
-        """
-        new = {
-            f"{SEALED}{node}": files
-            for node, files in sealed.items()
-            if incoming.published.get(node, ({}, None))[0] != files
-        }
-        self.mailbox.put(new, self.now)
+    def _delete_departed(self) -> None:
+        """Delete the `sealed` refs of revoked or removed nodes."""
         readers = self.approved_secrets.readers()
         gone = {f"{SEALED}{node}": None for node in self.mailbox.names(SEALED) if node not in readers}
         try:
