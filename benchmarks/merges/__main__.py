@@ -11,6 +11,7 @@ import traceback
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import Event, Thread
@@ -18,11 +19,11 @@ from threading import Event, Thread
 import pytest
 
 from benchmarks.measure import is_commit
-from benchmarks.merges.cases import CASES
+from benchmarks.merges.cases import CASES, SLOW_CASES
 from benchmarks.merges.forge_mesh import THIRD, ForgeMesh
 from benchmarks.merges.idle import account_for_gitmesh, measure_idle
 from benchmarks.merges.report import MeshResults, format_idle, format_table, format_timeline
-from benchmarks.merges.timing import TimedMerge, spread_phases, time_merges
+from benchmarks.merges.timing import TimedMerge, spread_phases, time_merge
 from benchmarks.releases.report import read_journal
 from tests.lab.__main__ import write_shell
 from tests.lab.enclosure import in_network_of
@@ -35,22 +36,21 @@ _REST_SECONDS = 300
 
 def parse_arguments() -> argparse.Namespace:
     program = "python -m benchmarks.merges"
-    example = f"Example: {program} --beside c2e109a3 --timeline build/timelines"
+    example = f"Example: {program} --beside e22999d12 --timeline build/timelines"
     parser = argparse.ArgumentParser(prog=program, description=__doc__, epilog=example)
     parser.add_argument("--cases", nargs="+", choices=CASES, default=[*CASES], help="default: all")
-    parser.add_argument("--runs", type=int, default=3, help="merges per case (default: 3)")
+    parser.add_argument(
+        "--runs", type=int, default=7, help="rounds; half as many for the slow cases (default: 7)"
+    )
     parser.add_argument(
         "--beside", metavar="REVISION", help="also measure it, in a second lab (0.5.0 or later)"
     )
-    parser.add_argument("--overlap", action="store_true", help="merge that revision's cases together")
     parser.add_argument("--idle", type=int, default=60, metavar="SECONDS", help="idle time (default: 60)")
     parser.add_argument("--timeline", type=Path, metavar="FOLDER", help="write each merge's journals there")
     parser.add_argument("--pause", action="store_true", help="wait for SIGUSR1 before each full measurement")
     options = parser.parse_args()
     if options.runs < 1 or options.idle < 0:
         parser.error("--runs must be at least 1, and --idle at least 0")
-    if options.overlap and not options.beside:
-        parser.error("--overlap needs --beside")
     if options.beside and not is_commit(options.beside):
         parser.error(f"{options.beside} is not a commit in this repository")
     if os.geteuid():
@@ -82,31 +82,21 @@ class MeshBenchmark:
             self.results.idle = measure_idle(self.mesh, self.options.idle)
             self._say(*format_idle(self.results.idle))
 
-    def measure_merges(self) -> None:
-        cases = self.options.cases
-        batches = [cases] if self.options.overlap and self.mesh.revision else [[each] for each in cases]
-        for phase in spread_phases(self.options.runs):
-            self.version += 1
-            for batch in batches:
-                self._measure_batch(batch, phase)
-                with self._step("settling"):
-                    self.mesh.settle()
-
-    def _measure_batch(self, cases: Sequence[str], phase: float) -> None:
-        proposals, runs = {}, {}
-        for case in cases:
-            with self._step(f"proposing {case}"):
-                proposals[case] = CASES[case](self.mesh, self.version)
-        with self._step(f"merging {', '.join(proposals)}"):
-            runs = time_merges(self.mesh, proposals, phase) if proposals else {}
-        for case in cases:
-            seconds = runs[case].seconds if case in runs else None
-            self.results.seconds.setdefault(case, []).append(seconds)
+    def measure_merge(self, case: str, phase: float) -> None:
+        self.version += 1
+        run = None
+        with self._step(f"merging {case}"):
+            run = time_merge(self.mesh, CASES[case](self.mesh, self.version), phase)
+        figures = {case: run and run.seconds, f"{case}, live": run and run.live_seconds}
+        for name, seconds in figures.items():
+            self.results.seconds.setdefault(name, []).append(seconds)
             self.results.has_errors |= not seconds
-            self._say(f"{case} at phase {phase:.2f}: {f'{seconds:.1f} s' if seconds else 'failed'}")
-        for case, run in runs.items() if self.options.timeline else ():
+            self._say(f"{name} at phase {phase:.2f}: {f'{seconds:.1f} s' if seconds else 'failed'}")
+        if run and self.options.timeline:
             with self._step("timeline"):
                 self._write_timeline(case, run)
+        with self._step("settling"):
+            self.mesh.settle()
 
     def _write_timeline(self, case: str, run: TimedMerge) -> None:
         journal = [line for node in self.mesh.nodes for line in read_journal(node, run.merged)]
@@ -169,7 +159,7 @@ def booted_mesh(revision: str | None) -> Iterator[ForgeMesh]:
 
 
 def measure(benchmarks: Sequence[MeshBenchmark], options: argparse.Namespace) -> None:
-    """Measure the meshes side by side, and print their figures, even after Ctrl-C."""
+    """Measure the meshes in turns, and print their figures, even after Ctrl-C."""
     ready = [each for each in benchmarks if each.is_ready]
     for each in ready:
         each.results = MeshResults(each.mesh.label)
@@ -177,7 +167,11 @@ def measure(benchmarks: Sequence[MeshBenchmark], options: argparse.Namespace) ->
     try:
         if options.idle:
             run_together(MeshBenchmark.measure_idle, ready)
-        run_together(MeshBenchmark.measure_merges, ready)
+        for number, phase in enumerate(spread_phases(options.runs)):
+            skips_slow_cases = options.runs > 1 and number % 2 == 0
+            cases = [each for each in options.cases if not (skips_slow_cases and each in SLOW_CASES)]
+            for case, each in product(cases, ready):
+                each.measure_merge(case, phase)
     finally:
         if ready:
             print("", *format_table([each.results for each in ready]), sep="\n", flush=True)

@@ -66,3 +66,4 @@ CASES: Mapping[str, Callable[[ForgeMesh, int], Proposal]] = {
     "rotation": _rotation,
 }
 """Each takes a number above 1 that it has not had before."""
+SLOW_CASES = ("replicas", "rotation")

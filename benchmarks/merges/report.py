@@ -26,7 +26,7 @@ class MeshResults:
 
 def format_table(meshes: Sequence[MeshResults]) -> Iterator[str]:
     """Yield a row for each case and mesh. A ratio is the row's median over that of the first mesh."""
-    yield f"{'':10}{'':10}{'median (range)':>28}{'ratio':>8}  runs"
+    yield f"{'':16}{'':10}{'median (range)':>28}{'ratio':>8}  runs"
     for case, first in meshes[0].seconds.items():
         for mesh in meshes:
             runs = mesh.seconds.get(case, [])
@@ -34,7 +34,7 @@ def format_table(meshes: Sequence[MeshResults]) -> Iterator[str]:
             figure = f"{median(served):.1f} s ({min(served):.1f} to {max(served):.1f})" if served else "none"
             ratio = f"{median(served) / median(reference):.2f}" if served and reference else ""
             listed = ", ".join(f"{each:.1f}" if each else "failed" for each in runs)
-            yield f"{case:10}{mesh.label:10}{figure:>28}{ratio:>8}  {listed}"
+            yield f"{case:16}{mesh.label:10}{figure:>28}{ratio:>8}  {listed}"
 
 
 def format_idle(cost: IdleCost) -> Iterator[str]:
@@ -46,7 +46,7 @@ def format_idle(cost: IdleCost) -> Iterator[str]:
 
 def format_timeline(run: TimedMerge, journal: Sequence[Line]) -> Iterator[str]:
     """Yield the `journal` entries from the merge to the end, and each response that the visitor first saw."""
-    end = run.merged + run.seconds if run.seconds else run.polls[-1].ended
+    end = run.merged + seconds if (seconds := run.live_seconds or run.seconds) else run.polls[-1].ended
     seen: dict[str, float] = {}
     for poll in run.polls:
         answer = f"version {poll.version} {' '.join(poll.details)}" if poll.version else poll.error

@@ -5,19 +5,19 @@ from __future__ import annotations
 import json
 import math
 import time
-from collections.abc import Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from benchmarks.measure import BenchmarkError
 from benchmarks.merges.cases import Proposal
 from benchmarks.merges.forge_mesh import ForgeMesh
 from benchmarks.releases.timing import Poll
+from gitmesh.host.pull.poll_script import LAST_POLL
 from tests.lab.machine import Machine
 from tests.lab.quick_start import SECOND, SERVER
 from tests.lab.workstation import REPOSITORY
 
-_POLL_SECONDS, _LIMIT_SECONDS = 0.25, 420
+_POLL_SECONDS, _LIMIT_SECONDS = 0.25, 180
 _BACKOFF_INTERVALS = 4
 """After this many intervals without work, a node's polls have slowed down to the idle interval."""
 _QUIET_SECONDS = 2
@@ -30,6 +30,8 @@ class TimedMerge:
 
     merged: float
     seconds: float | None
+    live_seconds: float | None
+    """The time until the pull request's comment said "Live"."""
     polls: Sequence[Poll]
 
 
@@ -57,36 +59,39 @@ def choose_merge_time(mesh: ForgeMesh, phase: float) -> float:
     """Return a time at `phase` of the idle controller's polls, or else of the services' pull timer."""
     if interval := mesh.poll_interval():
         mesh.rest(_BACKOFF_INTERVALS * interval)
-        tick, period = _last_pull(mesh.lab[SERVER]), float(interval)
+        tick, period = _last_poll(mesh.lab[SERVER]), float(interval)
     else:
         tick, period = read_timer(mesh.lab[SECOND])
     return time_of_phase(tick, period, phase, time.time() + _QUIET_SECONDS)
 
 
-def _last_pull(node: Machine) -> float:
-    """Return the Unix time at which the last pull ended, which is when the node's polls begin."""
+def _last_poll(node: Machine) -> float:
+    """Return the Unix time of the last poll. Before 0.7.0, polls began anew at the end of each pull."""
+    if polled := node.shell(f"date -r /{LAST_POLL} +%s.%N 2> /dev/null || true").strip():
+        return float(polled)
     ended = node.shell("systemctl show --value --property=InactiveEnterTimestampMonotonic gitmesh.service")
     return time.time() - time.monotonic() + int(ended) / 1e6
 
 
-def time_merges(mesh: ForgeMesh, proposals: Mapping[str, Proposal], phase: float) -> dict[str, TimedMerge]:
-    """Merge the proposals one straight after another, and wait until all of them serve."""
+def time_merge(mesh: ForgeMesh, proposal: Proposal, phase: float) -> TimedMerge:
+    """Merge the proposal, wait until it serves, and then until its comment says so."""
     due = choose_merge_time(mesh, phase)
-    time.sleep(due - time.time() - 1)
-    with ExitStack() as stack:
-        polls = {
-            case: stack.enter_context(each.site.polled(_POLL_SECONDS)) for case, each in proposals.items()
-        }
+    time.sleep(max(0, due - time.time() - 1))
+    with proposal.site.polled(_POLL_SECONDS) as polls:
         time.sleep(1)  # a rotation is recognised by the responses before it
-        merged = {}
-        for case, proposal in proposals.items():
-            mesh.gitea.merge(REPOSITORY, proposal.pull_request)
-            merged[case] = time.time()
-        while time.time() < due + _LIMIT_SECONDS:
-            ends = {case: each.find_end(polls[case]) for case, each in proposals.items()}
-            if all(ends.values()):
-                break
-            time.sleep(1)
-    return {
-        case: TimedMerge(merged[case], end and end - merged[case], polls[case]) for case, end in ends.items()
-    }
+        mesh.gitea.merge(REPOSITORY, proposal.pull_request)
+        merged = time.time()
+        end = _wait_for(lambda: proposal.find_end(polls), due + _LIMIT_SECONDS)
+    live = end and _wait_for(lambda: _is_live(mesh, proposal) and time.time(), due + _LIMIT_SECONDS)
+    return TimedMerge(merged, end and end - merged, live and live - merged, polls)
+
+
+def _wait_for(find_time: Callable[[], float | None], deadline: float) -> float | None:
+    while not (found := find_time()) and time.time() < deadline:
+        time.sleep(_POLL_SECONDS)
+    return found or None
+
+
+def _is_live(mesh: ForgeMesh, proposal: Proposal) -> bool:
+    comments = mesh.gitea.api("GET", f"/repos/{REPOSITORY}/issues/{proposal.pull_request}/comments")
+    return any("✅ Live" in each["body"] for each in comments)
