@@ -17,14 +17,17 @@ from gitmesh.repo.yaml.edit import put, put_in_block
 
 COMMIT_TITLE = "Set up the forge"
 _CONTROLLER = "modules/gitmesh-controller/module.yaml"
+_TIMERS = _QUICK_TIMER, _SLOW_TIMER = b"at: every 30s", b"at: every 1m"
+"""The controller's schedules. With a `poll-interval`, its node's polls start it after a merge."""
 
 
 def setup_changes(
     checkout: Checkout, forge: Forge, origin: str, mailbox: str, ci: CiFiles
 ) -> dict[str, bytes | None]:
     """Return the files that differ from what the forge needs. None deletes a file."""
-    files, folder = {**ci.files, **dict(_polling_controller(checkout))}, checkout.folder
     mesh, blob = checkout.mesh, checkout.files["mesh.yaml"]
+    timer = _SLOW_TIMER if mesh.poll_interval else _QUICK_TIMER
+    files, folder = {**ci.files, **dict(_polling_controller(checkout, timer))}, checkout.folder
     with edit_errors("mesh.yaml"):
         if (mesh.origin, mesh.mailbox) != (origin, mailbox):
             blob = put(put(blob, ["origin"], origin), ["mailbox"], mailbox)
@@ -42,13 +45,13 @@ def setup_changes(
 
 def sets_up_forge(change: CommittedChange, ci: CiFiles) -> bool:
     """Return whether the change has only what `setup_changes` returns, in this or an earlier release."""
-    generated = {**ci.files, **dict(_polling_controller(change.before))}
+    generated = [{**ci.files, **dict(_polling_controller(change.before, each))} for each in _TIMERS]
 
     def is_own(path: str) -> bool:
         if path == "mesh.yaml":
             return change.edits_only(path, ("origin", "mailbox", "forge"))
         content = committed_bytes(change.clone.folder, change.commit, path)
-        return pins_version(path) or (path in generated and content == generated[path])
+        return pins_version(path) or any(path in each and content == each[path] for each in generated)
 
     return bool(change.paths) and all(map(is_own, change.paths))
 
@@ -66,9 +69,9 @@ def yields_to_ci(checkout: Checkout) -> bool:
     return ROLE_VARIABLE.encode() in checkout.files.get(_CONTROLLER, b"")
 
 
-def _polling_controller(checkout: Checkout) -> Iterator[tuple[str, bytes]]:
+def _polling_controller(checkout: Checkout, timer: bytes) -> Iterator[tuple[str, bytes]]:
     """Yield the controller's module with a job that polls, since a forge has no hook. Keep custom values."""
     blob = checkout.files.get(_CONTROLLER, b"")
     if b"[gitmesh, deploy]" in blob:
         blob = blob.replace(b"[gitmesh, deploy]", b"[gitmesh, deploy, --if-changed]")
-        yield _CONTROLLER, blob.replace(b"at: every 5m", b"at: every 30s")
+        yield _CONTROLLER, blob.replace(b"at: every 5m", timer)

@@ -113,7 +113,7 @@ def _render_mesh_yaml(options: InitOptions) -> str:
         "# In a terminal, commands that edit the mesh show their plan and ask whether to deploy it.\n"
         "ask-to-deploy: true\n\n"
         "# How often idle nodes and the controller check git for changes. Large meshes check less often.\n"
-        "poll-interval: 10s\n\n"
+        "poll-interval: 5s\n\n"
         f"domain: {render(_domain_to_write(options.domain))}\n"
     )
 

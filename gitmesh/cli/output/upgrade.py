@@ -82,7 +82,7 @@ def describe_result(plan: UpgradePlan, result: UpgradeResult) -> Iterator[str]:
             if not plan.checkout.mesh.error_excerpts:
                 yield "to see failed runs without SSH, deploy `error-excerpts: true` in mesh.yaml"
             if not plan.checkout.mesh.poll_interval:
-                yield "to notice merges sooner, deploy `poll-interval: 10s` in mesh.yaml"
+                yield "to notice merges sooner, deploy `poll-interval: 5s` in mesh.yaml"
             if not plan.checkout.mesh.ask_to_deploy:
                 yield "to have editing commands offer to deploy, add `ask-to-deploy: true` to mesh.yaml"
         case _:
