@@ -76,7 +76,8 @@ def _begin_login(arguments: Sequence[str]) -> None:
 
 def _exit_if_no_deploy_is_due(root: Path) -> None:
     from gitmesh.deploy.poll import poll_origin
-    from gitmesh.host.node.installation import CONTROLLER_CACHE, NotEnrolledError, read_installation
+    from gitmesh.host.node.home import CONTROLLER_CACHE
+    from gitmesh.host.node.installation import NotEnrolledError, read_installation
     from gitmesh.repo.git.run import RepoError
 
     with suppress(NotEnrolledError, RepoError, OSError):  # the command reports these
@@ -101,14 +102,19 @@ def _exit_if_idle(root: Path, form: str) -> None:
     if wait_at_gate(root):
         return  # a push has just been deployed
     now = int(time.time())
-    result = glance(root, now)
+    result = glance(root, now, timed=form == "journal")
     if result is not None:
         code = print_pull(root, result, form, now)
         if form == "journal":
             from gitmesh.host.node.programs import has_systemd
-            from gitmesh.host.pull.extra_pulls import load_watch, plan_follow_up, schedule_extra_pulls
+            from gitmesh.host.pull.extra_pulls import (
+                last_poll_time,
+                load_watch,
+                plan_follow_up,
+                schedule_extra_pulls,
+            )
 
             if has_systemd(root):
-                schedule_extra_pulls(plan_follow_up(result, load_watch(root), now))
+                schedule_extra_pulls(plan_follow_up(result, load_watch(root), now, last_poll_time(root)))
         sys.stdout.flush()
         sys.exit(code)

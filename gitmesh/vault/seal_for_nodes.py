@@ -19,8 +19,15 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, V0_7, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.revision import secret_version
-from gitmesh.core.model.rotation import Phase, RotationState, SecretVersion, provider_versions, reader_version
-from gitmesh.trust.documents import SealedHeader, SecretRole, Slice, sealed_name
+from gitmesh.core.model.rotation import (
+    Phase,
+    RotationState,
+    SecretVersion,
+    first_login,
+    provider_versions,
+    reader_version,
+)
+from gitmesh.trust.documents import SealedHeader, SecretKind, SecretRole, Slice, sealed_name
 from gitmesh.trust.envelope import DocumentKind, open_envelope
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import SigningKey, raw_sealing_key
@@ -243,6 +250,9 @@ class Sealer(Struct, frozen=True):
                 each for each in provider_versions(state) if not (elsewhere and each == state.current)
             )
         value = reader_version(state)
+        is_issued = self.approved_secrets.secrets[secret].kind is SecretKind.ISSUED
+        if value is None and self._can_publish(V0_7) and not is_issued:
+            value = first_login(state)
         return () if value is None else (value,)
 
     def _carry_over(

@@ -74,6 +74,14 @@ def sealed_secret_ids(world: World, node: str) -> set[str]:
     return {each.removeprefix("sealed/").removesuffix(".a.json") for each in names}
 
 
+def usable_secret_ids(world: World, node: str) -> set[str]:
+    """Return the sealed secrets, except first logins whose provider has not confirmed them to the vault."""
+    blob = sealed_files(world).get(node, {}).get("index.json")
+    entries = read_unverified(blob, DocumentKind.VAULT_INDEX).payload["secrets"] if blob else {}
+    pending = {id_ for id_, each in entries.items() if each["phase"] == "ensure" and not each.get("next")}
+    return sealed_secret_ids(world, node) - pending
+
+
 def unseal(world: World, node: str, secret: str) -> str:
     """Decrypt the secret that is sealed to `node`."""
     blob = world.files(f"refs/gitmesh/sealed/{node}")[f"sealed/{secret}.a.json"]

@@ -24,6 +24,7 @@ from tests.vault.helpers import (
     store_files,
     stored_values,
     unseal,
+    usable_secret_ids,
     versions,
 )
 from tests.world import DATABASE, DAY, World
@@ -60,10 +61,10 @@ def test_hash_reaches_its_reader_and_matches_the_password(world: World) -> None:
     deploy_password_hash(world)
     world.pull("delphi")
     assert sealed_secret_ids(world, "sparta") == {DATABASE, SUPERUSER, HASH}
-    assert sealed_secret_ids(world, "athens") == OWN, "its reader has the value only once it was applied"
+    assert usable_secret_ids(world, "athens") == OWN, "its reader relies on it only once it was applied"
     world.confirm("sparta", {DATABASE: 1})
     world.pull("delphi")
-    assert sealed_secret_ids(world, "athens") == {*OWN, DATABASE}, "and no hash, which it does not read"
+    assert usable_secret_ids(world, "athens") == {*OWN, DATABASE}, "and no hash, which it does not read"
     hashed = unseal(world, "sparta", HASH)
     assert hashed == stored_values(world)[HASH]
     assert bcrypt.checkpw(unseal(world, "athens", DATABASE).encode(), hashed.encode())

@@ -18,9 +18,9 @@ from tests.vault.helpers import (
     OWN,
     SUPERUSER,
     sealed_files,
-    sealed_secret_ids,
     stored_values,
     unseal,
+    usable_secret_ids,
     versions,
 )
 from tests.world import DATABASE, DAY, World, git
@@ -79,7 +79,7 @@ def test_row_60_invalid_confirmations_block_no_other_node(
     hostile(world, THEIRS)
     world.confirm("sparta", {DATABASE: 1})
     pulled = world.pull("delphi")
-    assert sealed_secret_ids(world, "athens") == {*OWN, DATABASE}, "sparta's confirm was heard"
+    assert usable_secret_ids(world, "athens") == {*OWN, DATABASE}, "sparta's confirm was heard"
     assert [each for each in pulled.remarks if "athens" in each and "confirms" in each]
     assert [each for each in pulled.failed if each.subject == "vault"] == []
 
@@ -135,7 +135,7 @@ def test_row_49_confirming_unissued_versions_blocks_nothing(world: World) -> Non
     world.send(THEIRS, {"confirms.json": said})
     pulled = world.pull("delphi")
     assert len([each for each in pulled.remarks if "never issued" in each]) == 2
-    assert sealed_secret_ids(world, "athens") == {*OWN, DATABASE}
+    assert usable_secret_ids(world, "athens") == {*OWN, DATABASE}
     assert set(versions(world, "athens").values()) == {1}
 
 
@@ -156,7 +156,7 @@ def test_sealed_refs_of_revoked_and_removed_nodes_are_deleted(world: World) -> N
     world.commit_push("athens was found")
     world.deploy(world.pass_time(DAY))
     world.pull("delphi")
-    assert sealed_secret_ids(world, "athens") == OWN
+    assert usable_secret_ids(world, "athens") == OWN
     assert sealed_files(world)["athens"] != number and world.pull("athens").failed == []
 
 

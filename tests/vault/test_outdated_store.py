@@ -26,6 +26,7 @@ from tests.vault.helpers import (
     store_files,
     stored_values,
     unseal,
+    usable_secret_ids,
     versions,
 )
 from tests.world import DATABASE, DAY, World
@@ -113,7 +114,7 @@ def test_row_49_outdated_store_reuses_no_version(world: World) -> None:
     (remark,) = [each for each in pulled.remarks if each.startswith(f"{DATABASE}: ")]
     assert "version 2" in remark and "version 1" in remark
     assert "gitmesh vault recover" in remark
-    assert sealed_secret_ids(world, "athens") == {*OWN, DATABASE, "gitea@athens.late"}
+    assert usable_secret_ids(world, "athens") == {*OWN, DATABASE, "gitea@athens.late"}
     assert unseal(world, "athens", DATABASE) == NEWER, "what was sealed when the store had it stays"
     assert sealed_files(world)["sparta"] == before["sparta"]
     assert [each for each in pulled.failed if "newer than this store" in each.message] and world.refs(

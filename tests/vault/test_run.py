@@ -30,6 +30,7 @@ from tests.vault.helpers import (
     store_files,
     stored_values,
     unseal,
+    usable_secret_ids,
     versions,
 )
 from tests.world import DATABASE, DAY, World, encoded_forms, git_object_bytes
@@ -81,14 +82,14 @@ def test_row_56_invalid_age_key_stops_the_vault_with_a_reason(world: World, wron
 
 @pytest.mark.smoke
 @pytest.mark.rule("D2", "C2")
-def test_credential_reaches_the_provider_before_the_consumer(world: World) -> None:
+def test_first_login_reaches_both_parties_but_counts_only_once_it_is_set(world: World) -> None:
     world.pull("delphi")
-    assert sealed_secret_ids(world, "athens") == OWN
+    assert (sealed_secret_ids(world, "athens"), usable_secret_ids(world, "athens")) == ({*OWN, DATABASE}, OWN)
     assert sealed_secret_ids(world, "sparta") == {DATABASE, SUPERUSER}
     assert sealed_secret_ids(world, "delphi") == set()
     world.confirm("sparta", {DATABASE: 1})
     world.pull("delphi")
-    assert sealed_secret_ids(world, "athens") == {*OWN, DATABASE}
+    assert usable_secret_ids(world, "athens") == {*OWN, DATABASE}
     assert (
         unseal(world, "athens", DATABASE)
         == unseal(world, "sparta", DATABASE)
@@ -305,7 +306,7 @@ def test_row_41_pull_converges_after_a_crash_at_any_write(
         world.pull("delphi")
         values = stored_values(world)
         assert values.keys() == {*OWN, DATABASE, SUPERUSER}
-        for node, secrets in (("athens", OWN), ("sparta", {DATABASE, SUPERUSER})):
+        for node, secrets in (("athens", {*OWN, DATABASE}), ("sparta", {DATABASE, SUPERUSER})):
             assert sealed_secret_ids(world, node) == secrets
             assert set(versions(world, node).values()) == {1}
             assert {each: unseal(world, node, each) for each in secrets} == {

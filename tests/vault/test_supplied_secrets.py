@@ -8,7 +8,15 @@ from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.secret import Secret
 from gitmesh.trust.vault_index import INDEX
 from gitmesh.vault.handed_secrets import seal_handed
-from tests.vault.helpers import OWN, deploy_handed, hand, sealed_files, sealed_secret_ids, unseal, versions
+from tests.vault.helpers import (
+    OWN,
+    deploy_handed,
+    hand,
+    sealed_files,
+    unseal,
+    usable_secret_ids,
+    versions,
+)
 from tests.world import World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -42,7 +50,7 @@ def rejections(world: World) -> dict:
 def test_row_51_each_supplied_value_gets_a_new_version(world: World) -> None:
     supply_token(world)
     world.pull("delphi")
-    assert sealed_secret_ids(world, "athens") == OWN
+    assert usable_secret_ids(world, "athens") == OWN
     assert (unseal(world, "athens", TOKEN), versions(world, "athens")[TOKEN]) == (VALUE, 1)
     before = sealed_values(world)
     deploy_handed(world, {TOKEN: hand(world, TOKEN, VALUE)})
@@ -112,7 +120,7 @@ def test_row_51_invalid_supplied_file_blocks_only_its_secret(world: World, said:
     (remark,) = [each for each in pulled.remarks if each.startswith(f"{TOKEN}: handed/{TOKEN}.yaml: ")]
     assert said in remark and "GMCANARY" not in remark
     assert rejections(world)[TOKEN]["why"] in remark
-    assert sealed_secret_ids(world, "athens") == OWN - {TOKEN}
+    assert usable_secret_ids(world, "athens") == OWN - {TOKEN}
     # Once a valid file is accepted, a later invalid file does not remove the value.
     deploy_handed(world, {TOKEN: hand(world, TOKEN, VALUE)})
     world.pull("delphi")

@@ -26,6 +26,7 @@ from tests.vault.helpers import (
     sealed_files,
     sealed_secret_ids,
     unseal,
+    usable_secret_ids,
     vault_snapshot,
 )
 from tests.world import DATABASE, DAY, World
@@ -276,7 +277,8 @@ def test_row_12_tampering_before_the_first_pull_leaks_nothing(
     attack(attacker)
     with contextlib.suppress(VerificationError, RepoError):
         world.pull("delphi")
-    for node, secrets in (("athens", OWN), ("sparta", {DATABASE, SUPERUSER})):
+    assert DATABASE not in usable_secret_ids(world, "athens")
+    for node, secrets in (("athens", {*OWN, DATABASE}), ("sparta", {DATABASE, SUPERUSER})):
         assert sealed_secret_ids(world, node) in (set(), secrets)
         assert all(unseal(world, node, each) for each in sealed_secret_ids(world, node))
     assert set(sealed_files(world)) <= {"athens", "sparta"}

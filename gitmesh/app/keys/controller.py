@@ -17,8 +17,8 @@ from gitmesh.assess.rollouts import RolloutProgress, rollout_progress
 from gitmesh.deploy.clock import is_clock_sync_pending
 from gitmesh.deploy.run import ClockNotSetError, Controller, DeployResult
 from gitmesh.deploy.standby import ROLE_VARIABLE, STANDBY, LeftToCiError
+from gitmesh.host.node.home import CONTROLLER_CACHE
 from gitmesh.host.node.installation import (
-    CONTROLLER_CACHE,
     CONTROLLER_KEY,
     NODE_FILE,
     NotEnrolledError,

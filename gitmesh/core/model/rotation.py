@@ -98,6 +98,15 @@ def reader_version(state: RotationState) -> SecretVersion | None:
     return state.next if state.phase is Phase.MOVE else state.current
 
 
+def first_login(state: RotationState) -> SecretVersion | None:
+    """Return a secret's very first value while its provider sets it. A reader must test it before use.
+
+    A later value may replace a login that is still in use, so readers get it only once it is set.
+    """
+    is_first = state.current is None and state.next is not None and state.next.version == 1
+    return state.next if is_first else None
+
+
 def provider_versions(state: RotationState) -> tuple[SecretVersion, ...]:
     """Return the provider's versions, first the one to confirm. It must remove all other logins."""
     pair = (state.current, state.next) if state.phase is Phase.BACK else (state.next, state.current)
@@ -141,7 +150,7 @@ def waits_on(
 
 
 def initial_state(value: SecretVersion, applied: bool) -> RotationState:
-    """Return a new secret's state. If it is `applied`, readers wait until the provider sets it (D2)."""
+    """Return a new secret's state. If it is `applied`, it works only once the provider sets it (D2)."""
     return RotationState(Phase.ENSURE, None, value) if applied else RotationState(Phase.CURRENT, value)
 
 

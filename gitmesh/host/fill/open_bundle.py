@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.declaration import Declaration, SecretSpec
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.revision import secret_version
-from gitmesh.core.model.rotation import Phase, SecretVersion, provider_versions, reader_version
+from gitmesh.core.model.rotation import Phase, SecretVersion, first_login, provider_versions, reader_version
 from gitmesh.host.fill.holes import SecretValue, Values
 from gitmesh.host.node.state import KnownKey
 from gitmesh.trust.counters import Counters
@@ -71,6 +71,13 @@ class HeldSecret(Struct, frozen=True):
     made: int | None = None
 
 
+class FirstLogin(Struct, frozen=True):
+    """A login that its provider may not have set yet, and the time `since` which the vault has offered it."""
+
+    value: SecretValue
+    since: int
+
+
 class OpenedBundle(Struct, frozen=True):
     """A verified bundle with its decrypted secrets and provider answers.
 
@@ -80,6 +87,7 @@ class OpenedBundle(Struct, frozen=True):
     - `renewed`: whether the node's newest key decrypts every sealed value.
     - `held`: the secrets to send back to a vault that is behind this node.
     - `keys`: the origin of each key in `values`.
+    - `untried`: the first logins that belong in `values` once a sign-in works (`host.pull.first_logins`).
     """
 
     verified: VerifiedBundle
@@ -92,6 +100,7 @@ class OpenedBundle(Struct, frozen=True):
     renewed: bool = False
     held: Mapping[str, HeldSecret] = field(default_factory=dict)
     keys: Mapping[str, KeyOrigin] = field(default_factory=dict)
+    untried: Mapping[str, FirstLogin] = field(default_factory=dict)
 
 
 def answers_file(node: str) -> str:
@@ -176,6 +185,7 @@ def open_bundle(
         renewed=renewed,
         held={secret: replace(each, made=made.get(secret)) for secret, each in held_secrets.items()},
         keys=opened.keys(),
+        untried=opened.untried,
     )
 
 
@@ -188,6 +198,7 @@ class _OpenedSecrets(Struct):
     applying: dict[str, SecretValue] = field(default_factory=dict)
     all: dict[str, tuple[SecretValue, ...]] = field(default_factory=dict)
     files: Mapping[str, bytes] = field(default_factory=dict)
+    untried: dict[str, FirstLogin] = field(default_factory=dict)
 
     def held(self) -> dict[str, HeldSecret]:
         """Return each secret's values and highest version, for vault recovery."""
@@ -412,7 +423,8 @@ class _BundleOpener:
         """Decrypt the versions of one secret that this node needs, and add them to `opened`."""
         spec, state = self.declaration.secrets[secret], rotation_state_of(secret, entry)
         reads, by = reader_version(state), entry.by or spec.by
-        wanted = [reads]
+        first = first_login(state)
+        wanted = [reads or first]
         if _is_provisioned_here(spec):
             # The previous provider's value is never sealed to the new provider's node.
             wanted = [
@@ -428,14 +440,19 @@ class _BundleOpener:
             if plain is not None:
                 works = by if value == state.current else spec.by
                 found[value] = SecretValue(value.slot, value.version, plain, by=works, phase=state.phase)
+        asked = self.verified.slice.secrets.get(secret)
+        is_accepted = entry.accepted in (
+            None,
+            asked and secret_version(asked.generation, asked.handed_sha256),
+        )
+        if first in found and found[first].value.reveal():
+            login = replace(found[first], by=by, is_outdated=not is_accepted)
+            opened.untried[secret] = FirstLogin(login, entry.since or 0)
+            if not _is_provisioned_here(spec):
+                return
         if real := tuple(each for each in found.values() if each.value.reveal()):
             opened.all[secret] = real
         if reads in found:
-            asked = self.verified.slice.secrets.get(secret)
-            is_accepted = entry.accepted in (
-                None,
-                asked and secret_version(asked.generation, asked.handed_sha256),
-            )
             is_outdated = not is_accepted or state.phase in (Phase.ENSURE, Phase.CHANGE)
             opened.reading[secret] = replace(found[reads], is_outdated=is_outdated)
         to_apply = [found[each] for each in provider_versions(state) if each in found]

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.core.model.remotes import KeyRole
-from gitmesh.host.node.home import ETC, HOME
+from gitmesh.host.node.home import ETC
 from gitmesh.host.node.runtime_table import RUNTIMES
 from gitmesh.repo.git.transport import Access
 from gitmesh.repo.yaml import document
@@ -17,7 +17,6 @@ from gitmesh.trust.keys import InvalidKeyError, Key, SealingKey, SigningKey, rea
 
 NODE_FILE = f"{ETC}/node.yaml"
 CONTROLLER_KEY = f"{ETC}/controller/deploy.key"
-CONTROLLER_CACHE = f"{HOME}/controller.git"
 GIT_KEYS = {
     KeyRole.NODE: f"{ETC}/keys/git",
     KeyRole.NODE_MAILBOX: f"{ETC}/keys/git-mailbox",

@@ -16,7 +16,7 @@ from gitmesh.trust.shortcuts import fingerprint
 
 CHECKED_CONSUMERS = "run/gitmesh/consumers.json"
 MANY_CONSUMERS = 50
-"""A node with at most this many consumers tests each of them in every pull."""
+"""A node with at most this many consumers tests each of them in every full pull."""
 RECHECK_SECONDS = 6 * 3600
 """How often an unchanged consumer is tested. Observations miss database contents and certificates."""
 DOWN = "down"

@@ -30,7 +30,7 @@ from gitmesh.host.fill.holes import (
 )
 from gitmesh.host.fill.result import WithheldValue
 from gitmesh.host.providers.admin_secrets import MAX_ERROR_LENGTH
-from gitmesh.host.providers.login_checks import NoCheckError, authenticate
+from gitmesh.host.providers.login_checks import TIMEOUT_SECONDS, NoCheckError, authenticate
 from gitmesh.host.providers.provision import ProvisionResult, confirms_value
 from gitmesh.trust.documents import Confirm
 
@@ -149,6 +149,7 @@ def sign_in(
     stamp: str | None = None,
     *,
     with_extensions: bool = False,
+    limit: float = TIMEOUT_SECONDS,
 ) -> None:
     """Sign in with `value`, raising the errors of `authenticate`."""
     declaration, fields = filler.declaration, {}
@@ -164,6 +165,7 @@ def sign_in(
         value.value,
         login,
         hosts=declaration.addresses,
+        limit=limit,
         stamp=stamp,
         extensions=extensions,
     )

@@ -25,7 +25,7 @@ from gitmesh.core.model.restarts import ContainerRestarts, has_just_restarted
 from gitmesh.host.node.home import PULL_RESTRICTIONS, SERVICE, TIMER, UNITS
 from gitmesh.host.node.man_page import DOCUMENTATION
 from gitmesh.host.node.programs import ContainerError, run
-from gitmesh.host.pull.poll_script import FOLDER, PollStep, WatchedRefs, poll_script
+from gitmesh.host.pull.poll_script import FOLDER, LAST_POLL, PollStep, WatchedRefs, poll_script
 from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.trust.shortcuts import load_shortcut
 
@@ -62,11 +62,18 @@ class Watch(Struct, frozen=True):
     idle: tuple[WatchedRefs, ...]
     busy: tuple[WatchedRefs, ...]
 
-    def poll_times(self, now: int) -> Iterator[int]:
-        """Yield the seconds from `now` at which to poll."""
-        elapsed = 0
+    def pause_at(self, time: int) -> int:
+        """Return the seconds between a poll at `time` and the next one."""
+        return min(max(_backoff(time - self.since), self.shortest), self.interval)
+
+    def poll_times(self, now: int, polled: int | None = None) -> Iterator[int]:
+        """Yield the seconds from `now` at which to poll, if the last poll was at the time `polled`.
+
+        A pull does not look at main, so it must not restart the pause.
+        """
+        elapsed = 0 if polled is None else -min(max(now - polled, 0), self.pause_at(now))
         while True:
-            pause = min(max(_backoff(now + elapsed - self.since), self.shortest), self.interval)
+            pause = self.pause_at(now + max(elapsed, 0))
             elapsed += pause
             if pause >= TIMER_SECONDS or elapsed > _SCHEDULED_SECONDS:
                 return
@@ -108,14 +115,22 @@ def load_watch(root: Path) -> Watch | None:
     return load_shortcut(root / WATCH_FILE, Watch)
 
 
-def plan_follow_up(result: PullResult, watch: Watch | None, now: int) -> FollowUp:
+def last_poll_time(root: Path) -> int:
+    """Return when the last poll ended, or 0 if there was none since the boot."""
+    try:
+        return int((root / LAST_POLL).stat().st_mtime)
+    except OSError:
+        return 0
+
+
+def plan_follow_up(result: PullResult, watch: Watch | None, now: int, polled: int | None = None) -> FollowUp:
     """Return what follows a pull. Without a `watch`, as after a failed fetch, nothing is polled."""
     unpolled = (each for each in result.conditions if not _is_polled(each, result, watch, now))
     delay = follow_up_delay(unpolled, now, result.restarts or ())
     steps = [] if delay is None else [PollStep(delay, is_pull=True)]
     if watch is None:
         return FollowUp(tuple(steps))
-    steps += map(PollStep, watch.poll_times(now))
+    steps += map(PollStep, watch.poll_times(now, polled))
     return FollowUp(tuple(sorted(steps, key=lambda each: each.at)), watch.refs(now))
 
 
@@ -123,7 +138,8 @@ def _is_polled(wait: Condition, result: PullResult, watch: Watch | None, now: in
     """Return whether polls notice the end of a wait as soon as follow-up pulls would."""
     if watch is None or wait.reason not in _GIT_WAITS:
         return False
-    awaits_server = any(each.assignment == wait.subject and each.on == wait.on for each in result.unanswered)
+    on_servers = (*result.unanswered, *result.untested)
+    awaits_server = any(each.assignment == wait.subject and each.on == wait.on for each in on_servers)
     return not awaits_server and next(watch.poll_times(now), TIMER_SECONDS) <= _backoff(now - wait.since)
 
 

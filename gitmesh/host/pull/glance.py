@@ -81,6 +81,8 @@ class Glance(Struct, frozen=True):
     """A hub's `HubSnapshot` as JSON."""
     previews: tuple[str, ...] = ()
     late_logs: tuple[str, ...] = ()
+    skips_logins: bool = False
+    """Whether the glance omits a server that a full pull would test. It then ends only the timer's pulls."""
 
     def is_unchanged(self, root: RootDir, now: int) -> bool:
         """Return whether the snapshot still matches. Raises `RepoError`, `ContainerError` and OSError."""
@@ -112,12 +114,12 @@ def _containers_unchanged(runtime: str, snapshot: Any) -> bool:
     return kind is not None and codec.decode(import_entry(kind), snapshot).still()
 
 
-def glance(path: Path, now: int) -> PullResult | None:
+def glance(path: Path, now: int, *, timed: bool = False) -> PullResult | None:
     """Return an idle result if nothing changed on the node at `path`, or None if a full pull is needed."""
     unclear = suppress(OSError, ValueError, codec.DecodeError, BusyError, RepoError, ContainerError)
     with unclear, apply_lock(path / HOME), RootDir(path) as root:
         saved = codec.decode(Glance, json.loads(root.read(GLANCE_FILE)))
-        if saved.is_unchanged(root, now):
+        if (timed or not saved.skips_logins) and saved.is_unchanged(root, now):
             idle = PullResult(
                 saved.node, saved.seq, remarks=list(saved.remarks), runs=saved.runs, previews=saved.previews
             )

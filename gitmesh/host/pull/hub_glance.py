@@ -1,7 +1,8 @@
 """The glance of a hub: a node with so many consumers or secrets that a full pull takes seconds.
 
 A hub also compares the vault's inputs and one observation of each server. Some of its many neighbours are
-usually down, so waits that depend only on compared inputs are repeated from the snapshot.
+usually down, so waits that depend only on compared inputs are repeated from the snapshot. A smaller node
+uses this only for its vault and its git accounts.
 """
 
 from __future__ import annotations
@@ -118,7 +119,7 @@ def is_repeatable(result: PullResult) -> bool:
     """Return whether a pull changed nothing, and a hub's glance would notice the end of all its problems."""
     explained = {ApplyFailure(each.subject, each.message) for each in result.conditions}
     return (
-        not (result.new or result.stale or result.paused or result.unanswered)
+        not (result.new or result.stale or result.paused or result.unanswered or result.untested)
         and all(each.reason in _REPEATABLE for each in result.conditions)
         and explained.issuperset(result.failed)
     )

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import Struct
+
 from gitmesh import __version__
 from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import stopped_assignments
@@ -32,6 +34,8 @@ from gitmesh.trust.root import is_vault
 
 _MANY_SECRETS = 200
 """A vault with more secrets makes its node a hub."""
+_UNTESTED_SECONDS = 210
+"""How long glances may stand in for the tests of a provider's logins. Every fourth minute's pull is full."""
 
 
 def watched_files(node: LocalNode) -> WatchedFiles | None:
@@ -48,58 +52,60 @@ def watched_files(node: LocalNode) -> WatchedFiles | None:
         return None
 
 
-def hub_snapshot(
-    node: LocalNode, newest: OpenedBundle, result: PullResult, provided: ProvisionResult
-) -> HubSnapshot | None:
-    """Return the snapshot of a hub whose providers have no work, or None for any other node.
+class IdleProviders(Struct, frozen=True):
+    """What a glance needs for the node's vault and providers.
 
-    A settled vault node without consumers gets one too: its full pull would only compare the same inputs.
+    It compares the `hub` snapshot, if there is one. `skips_logins` means that a server is not in it.
     """
-    served, declaration, verified = node.state.served().consumers, newest.declaration, newest.verified
-    is_hub = len(served) > observation.MANY_CONSUMERS or len(verified.slice.secrets) > _MANY_SECRETS
-    has_vault = is_vault(verified.trusted.root, node.name)
-    is_only_vault = has_vault and result.settled and not (served or node.state.served().purged)
-    if not (is_hub or is_only_vault) or not is_repeatable(result) or declaration.purging:
+
+    hub: HubSnapshot | None
+    skips_logins: bool
+
+
+def check_providers(
+    node: LocalNode, newest: OpenedBundle, result: PullResult, provided: ProvisionResult
+) -> IdleProviders | None:
+    """Return what the next glance needs, or None if the vault, a provider or a wait needs a full pull."""
+    served, declaration, verified = node.state.served(), newest.declaration, newest.verified
+    has_vault, accounts = is_vault(verified.trusted.root, node.name), account_files(declaration)
+    if declaration.purging and (served.consumers or served.purged or has_vault or accounts):
         return None
-    declared = declared_keys(declaration)
-    for key, each in served.items():
+    declared, skips_logins = declared_keys(declaration), False
+    for key, each in served.consumers.items():
         provider, contract, _ = key.split("/")
-        is_steady = (provider, contract) in provided.steady and (key in declared or each.closed)
-        if provider in declaration.assignments and not is_steady:
-            return None
+        if provider in declaration.assignments:
+            if key not in declared and not each.closed:
+                return None  # its removal awaits a report, which a glance does not read
+            skips_logins |= (provider, contract) not in provided.steady
+    is_hub = len(served.consumers) > observation.MANY_CONSUMERS or len(verified.slice.secrets) > _MANY_SECRETS
+    if not (result.settled or (is_hub and not skips_logins and is_repeatable(result))):
+        return None
+    if not (is_hub or has_vault or accounts):
+        return IdleProviders(None, skips_logins)
     servers = tuple(
         WatchedServer.capture(
             node.installed, declaration.assignments[id_].provides[contract].adapter or "", *each
         )
         for (id_, contract), each in provided.steady.items()
     )
-    return HubSnapshot(
+    hub = HubSnapshot(
         servers=servers,
-        accounts=WatchedFiles.capture(node.root, (), account_files(declaration)),
+        accounts=WatchedFiles.capture(node.root, (), accounts),
         vault=verified.deploy_sha256 if has_vault else None,
         waiting=tuple(result.waiting),
         failed=tuple(result.failed),
         conditions=tuple(result.conditions),
     )
+    return IdleProviders(hub, skips_logins)
 
 
-def is_idle(
-    node: LocalNode, newest: OpenedBundle, result: PullResult, before: WatchedFiles, hub: HubSnapshot | None
-) -> bool:
+def is_idle(node: LocalNode, newest: OpenedBundle, result: PullResult, before: WatchedFiles) -> bool:
     """Return whether the next pull has no work. `before` is the file snapshot from this pull's start."""
-    served, bundle = node.state.served(), node.state.accepted_name()
+    bundle = node.state.accepted_name()
     applied = node.state.applied().assignments
     stopped = {each.assignment for each in result.stands if each.way is RunState.STOPPED}
-    # A server may be rebuilt or an accounts file edited, which only a hub's glance would notice.
-    provides = (
-        served.consumers
-        or served.purged
-        or account_files(newest.declaration)
-        or is_vault(newest.verified.trusted.root, node.name)
-    )
     return not (
-        (hub is None and (provides or not result.settled))
-        or (result.remotes is not None and result.remotes.problem is not None)
+        (result.remotes is not None and result.remotes.problem is not None)
         or result.gitmesh not in (None, __version__)
         # A repaired drift is only reported for a while and needs no work.
         or any(each.way not in (RunState.DRIFTED, RunState.STOPPED) for each in result.stands)
@@ -129,13 +135,15 @@ def next_glance(
     remotes: tuple[Remote, ...],
     runtime: Runtime,
     surroundings: Surroundings,
-    hub: HubSnapshot | None,
+    providers: IdleProviders,
 ) -> Glance:
     """Return the snapshot for the next pull to compare. Raises `ContainerError`."""
     times = [each.when for each in load_outbox(node.root).sent_as(node.name)]
     expires = min(newest.verified.deploy.expires, newest.verified.approval.expires)
     if result.backups and result.backups.wake is not None:
         expires = min(expires, result.backups.wake)
+    if providers.skips_logins:
+        expires = min(expires, node.now + _UNTESTED_SECONDS)
     fits = detect_runtime(node.root.path)
     return Glance(
         node=node.name,
@@ -156,5 +164,6 @@ def next_glance(
         disks=surroundings.disks,
         warnings=result.warnings,
         peers=surroundings.peers,
-        hub=codec.encode(hub),
+        hub=codec.encode(providers.hub),
+        skips_logins=providers.skips_logins,
     )

@@ -24,12 +24,13 @@ from gitmesh.host.node.release_ledger import forget_job_failures
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.providers.observation import CHECKED_CONSUMERS
 from gitmesh.host.pull.connection import keep_connected
-from gitmesh.host.pull.extra_pulls import plan_follow_up, schedule_extra_pulls
+from gitmesh.host.pull.extra_pulls import last_poll_time, plan_follow_up, schedule_extra_pulls
+from gitmesh.host.pull.first_logins import with_working_logins
 from gitmesh.host.pull.follow_remotes import follow_remotes
 from gitmesh.host.pull.glance import GLANCE_FILE, save_glance
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.new_logins import confirm_new_logins
-from gitmesh.host.pull.next_glance import hub_snapshot, is_idle, next_glance, watched_files
+from gitmesh.host.pull.next_glance import check_providers, is_idle, next_glance, watched_files
 from gitmesh.host.pull.pull_result import BackupFindings, PullResult
 from gitmesh.host.pull.steps.admit import admit
 from gitmesh.host.pull.steps.apply import apply
@@ -121,7 +122,7 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
         verified.notes.remarks[:0] = (each for each in earlier.remarks if each not in verified.notes.remarks)
     work = None
     if verified.current is not None:
-        filled = fill(node, verified.current)
+        filled = fill(node, with_working_logins(node, verified.current, timed=timed))
         admitted = hold(node, admit(node, filled))
         applied = apply(node, admitted, clock)
         provided = provide(node, admitted, applied)
@@ -133,8 +134,10 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
     newest = verified.newest
     if timed or has_systemd(node.installed.root):
         _prepare_next_pull(node, verified, result, clock() if clock else node.now, timed=timed)
-    hub = hub_snapshot(node, newest, result, work.provided.provision) if newest and work else None
-    if newest and work and files and fetched.documents and is_idle(node, newest, result, files, hub):
+    if not (newest and work and files and fetched.documents):
+        return result
+    providers = check_providers(node, newest, result, work.provided.provision)
+    if providers is not None and is_idle(node, newest, result, files):
         remotes, runtime = fetched.documents.remotes, work.applied.runtime
         with suppress(ContainerError):
             glance = next_glance(
@@ -145,7 +148,7 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
                 remotes=remotes,
                 runtime=runtime,
                 surroundings=surroundings,
-                hub=hub,
+                providers=providers,
             )
             save_glance(node.root, glance)
     return result
@@ -164,7 +167,7 @@ def _prepare_next_pull(
     if has_systemd(node.installed.root):
         keep_connected(node.root, node.installed, node.now, git_failed=git_failed)
         if timed:
-            schedule_extra_pulls(plan_follow_up(result, watch, now))
+            schedule_extra_pulls(plan_follow_up(result, watch, now, last_poll_time(node.root.path)))
 
 
 def _check_backups(node: LocalNode, verified: VerifyResult, work: StepResults | None) -> BackupFindings:

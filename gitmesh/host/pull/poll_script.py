@@ -1,7 +1,7 @@
 """Write the shell script that polls git between two pulls, and starts a pull or the controller on news.
 
 A poll only lists refs, which costs a fraction of starting Python. It trusts nothing: whatever it starts
-fetches and verifies as usual.
+fetches and verifies as usual. What must outlast a script is in files, because each pull replaces the script.
 """
 
 from __future__ import annotations
@@ -13,12 +13,23 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.core.model.controller_job import CONTROLLER_POLL, CONTROLLER_TIMERS, CONTROLLER_UNITS
-from gitmesh.host.node.home import HOME, SERVICE
+from gitmesh.host.node.home import CACHE, CONTROLLER_CACHE, HOME, SERVICE
+from gitmesh.host.pull.glance import GLANCE_FILE
+from gitmesh.repo.git.ref_listing import END_OF_LIST, LISTED_REF, TRACE_VARIABLES, listing_arguments
 from gitmesh.repo.git.run import Access, ResourceLimits, git_invocation
 
 FOLDER = "run/gitmesh/polls"
+LAST_POLL = f"{FOLDER}/last"
+"""An empty file whose modification time is the end of the last poll."""
 _TIMEOUT_SECONDS = 10
 _CONTROLLER_WAIT_SECONDS = 5
+_FILES = {
+    "last_poll": LAST_POLL,
+    "quick_polls": f"{FOLDER}/quick",
+    "glance": GLANCE_FILE,
+    "controller_poll": f"{HOME}/{CONTROLLER_POLL}",
+    "published": f"{CONTROLLER_CACHE}/refs/gitmesh/fresh",
+}
 
 _FUNCTIONS = f"""\
 cd /
@@ -28,14 +39,41 @@ pull() {{
     systemctl reset-failed {SERVICE}  # resets the start rate limit
     systemctl start --no-block {SERVICE}
 }}
+pull_news() {{
+    rm -f "$quick_polls" "$glance"  # a glance would only ask git again
+    pull
+}}
 # A running controller may have fetched before the change, so a later poll starts it again.
 wake_controller() {{
     systemctl --quiet is-active '{CONTROLLER_TIMERS}' || return
     systemctl is-active '{CONTROLLER_UNITS}' | grep -qx activating && return
     printf %s "$refs" > "$1"
     rm -f "$controller_poll"  # or `deploy --if-changed` would overlook new reports
-    timeout {_CONTROLLER_WAIT_SECONDS} systemctl start --all ${{2:+"$2"}} '{CONTROLLER_UNITS}'
+    timeout {_CONTROLLER_WAIT_SECONDS} systemctl start --all ${{2:+"$2"}} '{CONTROLLER_UNITS}' &
+    # The controller posts to the forge after it has published, and the vault must not wait for that.
+    while kill -0 $! 2> /dev/null && ! test "$published" -nt "$1"; do sleep 0.05; done
     test -n "$2" || forget  # it may have published
+}}
+expect_deploy() {{
+    printf %s "$refs" > "$1"
+    echo "$2 $3" > "$quick_polls"
+}}
+# Sleeps for $1 seconds, but polls in between while a deploy is expected.
+pause() {{
+    left=$1
+    while test -s "$quick_polls" && read -r count gap < "$quick_polls" && test "$left" -gt "$gap"; do
+        test "$count" -gt 1 && echo "$((count - 1)) $gap" > "$quick_polls" || rm "$quick_polls"
+        sleep "$gap"
+        left=$((left - gap))
+        poll
+    done
+    sleep "$left"
+}}
+poll() {{
+    test -z "$failed" || return
+    forget
+    compare
+    : > "$last_poll"
 }}
 """
 
@@ -47,10 +85,17 @@ class PollStep(Struct, frozen=True):
     is_pull: bool = False
 
 
+class QuickPolls(Struct, frozen=True):
+    """Up to `count` further polls, `gap` seconds apart."""
+
+    count: int
+    gap: int
+
+
 class WatchedRefs(Struct, frozen=True):
     """The refs of a remote that match `patterns`, with the `commits` that the last pull saw.
 
-    The controller's refs have no `commits`. They are compared with their state when it was last woken.
+    The controller's inputs have no `commits`. They are compared with their state at their last change.
     """
 
     url: str
@@ -60,6 +105,8 @@ class WatchedRefs(Struct, frozen=True):
     commits: Mapping[str, str] | None = None
     is_awaited: bool = False
     """Whether the poll waits for the woken controller, in order to see what it publishes."""
+    quick_polls: QuickPolls | None = None
+    """If the controller is elsewhere, the polls that await its deploy after its inputs have changed."""
 
     @property
     def remote(self) -> tuple[str, tuple[str, ...], str | None]:
@@ -68,52 +115,67 @@ class WatchedRefs(Struct, frozen=True):
 
 def poll_script(root: Path, steps: Sequence[PollStep], watched: Sequence[WatchedRefs]) -> str:
     """Return a script that takes the `steps`. A poll lists each remote once, and none after a failure."""
-    lines = [f"controller_poll={shlex.quote(str(root / HOME / CONTROLLER_POLL))}", _FUNCTIONS]
+    lines = [f"{name}={shlex.quote(str(root / path))}" for name, path in _FILES.items()]
+    lines.append(_FUNCTIONS)
     watched = [each for each in watched if each.patterns]
     remotes = list(dict.fromkeys(each.remote for each in watched))
     for number, remote in enumerate(remotes):
-        lines += [f"list_{number}() (", *_list_commands(*remote), ")"]
+        patterns = [pattern for each in watched if each.remote == remote for pattern in each.patterns]
+        lines += [f"list_{number}() (", *_list_commands(root, *remote, patterns), ")"]
     listings = " ".join(f"listing_{number}" for number in range(len(remotes)))
-    lines.append(f"forget() {{ unset refs {listings}; }}")
-    lines += ["poll() {", '    test -z "$failed" || return', "    forget"]
+    lines += [f"forget() {{ unset refs {listings}; }}", "compare() {", "    :"]
     for number, each in enumerate(watched):
         lines += _compare_commands(root, number, each, remotes.index(each.remote))
     lines.append("}")
-    elapsed = 0
-    for step in steps:
-        lines.append(f"sleep {step.at - elapsed}; {'pull' if step.is_pull else 'poll'}")
-        elapsed = step.at
+    lines += _step_commands(steps, has_controller=any(each.is_awaited for each in watched))
     return "\n".join([*lines, "exit 0", ""])
 
 
-def _list_commands(url: str, ssh: tuple[str, ...], credentials: str | None) -> Iterator[str]:
-    """Yield the commands that list all refs. Git would only apply patterns after receiving them anyway."""
+def _step_commands(steps: Sequence[PollStep], *, has_controller: bool) -> Iterator[str]:
+    elapsed = 0
+    for step in steps:
+        yield f"pause {step.at - elapsed}; {'pull' if step.is_pull else 'poll'}"
+        elapsed = step.at
+    polls = [each.at for each in steps if not each.is_pull]
+    if has_controller and len(polls) > 1:  # merges must not wait for a pull that outlasts the steps
+        is_pulling = f"systemctl is-active {SERVICE} | grep -qx activating"
+        yield f"while {is_pulling}; do pulled=1; sleep {polls[-1] - polls[-2]}; poll; done"
+
+
+def _list_commands(
+    root: Path, url: str, ssh: tuple[str, ...], credentials: str | None, patterns: Sequence[str]
+) -> Iterator[str]:
+    """Yield the commands that print a commit, a tab and a ref on each line. They only read the cache."""
     access = Access(ssh, None if credentials is None else Path(credentials))
-    arguments = ["ls-remote", "--refs", "--quiet", "--sort=refname", "--", url]
-    command, environment = git_invocation(arguments, url, None, ResourceLimits(), access)
-    for name, value in environment.items():  # not as arguments, because a proxy's URL may hold a password
+    arguments = listing_arguments(url, patterns)
+    command, environment = git_invocation(arguments, url, root / CACHE, ResourceLimits(), access)
+    # These are not arguments, because a proxy's URL may hold a password.
+    for name, value in (environment | TRACE_VARIABLES).items():
         if name.isascii() and name.isidentifier():
             yield f"    export {name}={shlex.quote(value)}"
-    yield f"    exec timeout {_TIMEOUT_SECONDS} {shlex.join(command)} 2> /dev/null"
+    yield f"    trace=$(timeout {_TIMEOUT_SECONDS} {shlex.join(command)} 2>&1) || exit"
+    yield f"""    printf '%s\\n' "$trace" | grep -Eq {shlex.quote(END_OF_LIST)} || exit"""
+    as_line = shlex.quote(f"s,{LISTED_REF},\\2\\t\\3,p")
+    yield f"""    printf '%s\\n' "$trace" | sed -En {as_line} | sort -uk 2"""
 
 
 def _compare_commands(root: Path, number: int, refs: WatchedRefs, remote: int) -> Iterator[str]:
+    if refs.commits is not None or refs.quick_polls is not None:
+        yield '    test -z "$pulled" || return'
     selection = shlex.join(word for each in refs.patterns for word in ("-e", _line_pattern(each)))
     stored = f"listing_{remote}"
-    fetch = (
-        f'    test "${{{stored}+set}}" || {stored}=$(list_{remote}) || {{ failed=1; return; }}',
-        f"""    refs=$(printf '%s\\n' "${stored}" | grep {selection})""",
-    )
-    if refs.commits is None:
-        seen = shlex.quote(str(root / FOLDER / f"controller-{number}"))
-        yield from fetch
-        wake = f"wake_controller {seen}{'' if refs.is_awaited else ' --no-block'}"
-        yield f'    test "$refs" = "$(cat {seen} 2> /dev/null)" || {wake}'
-    else:
+    yield f'    test "${{{stored}+set}}" || {stored}=$(list_{remote}) || {{ failed=1; return; }}'
+    yield f"""    refs=$(printf '%s\\n' "${stored}" | grep {selection})"""
+    if refs.commits is not None:
         listing = "\n".join(f"{commit}\t{ref}" for ref, commit in sorted(refs.commits.items()))
-        yield '    test -z "$pulled" || return'
-        yield from fetch
-        yield f'    test "$refs" = {shlex.quote(listing)} || pull'
+        yield f'    test "$refs" = {shlex.quote(listing)} || pull_news'
+        return
+    seen = shlex.quote(str(root / FOLDER / f"controller-{number}"))
+    if refs.quick_polls is not None:
+        action = f"expect_deploy {seen} {refs.quick_polls.count} {refs.quick_polls.gap}"
+    else:
+        action = f"wake_controller {seen}{'' if refs.is_awaited else ' --no-block'}"
+    yield f'    test "$refs" = "$(cat {seen} 2> /dev/null)" || {action}'
 
 
 def _line_pattern(ref_pattern: str) -> str:

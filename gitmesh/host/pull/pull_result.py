@@ -58,6 +58,8 @@ class PullResult(Struct):
     """A format 1 list, like `waiting` and `stands`; see `host.pull.reporting.to_format1`."""
     unanswered: tuple[Dependency, ...] = ()
     """The waits of consumers that have their credential but whose server does not respond."""
+    untested: tuple[Dependency, ...] = ()
+    """The waits of consumers whose first login their server does not accept yet."""
     remarks: list[str] = field(default_factory=list)
     runs: tuple[str, ...] | None = None
     """The applied assignments, including removed ones that could not be stopped; None if not checked."""

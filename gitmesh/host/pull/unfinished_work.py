@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from gitmesh.core.model.controller_job import CONTROLLER_MODULE
-from gitmesh.core.model.heartbeat import shortest_interval
+from gitmesh.core.model.heartbeat import TIMER_SECONDS, shortest_interval
 from gitmesh.core.model.ids import module_of
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.outbox import load_outbox, mailbox_ref
@@ -20,13 +20,15 @@ from gitmesh.host.pull.fetch_documents import FetchedDocuments
 from gitmesh.host.pull.glance import Remote
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_rollout import held_assignments
-from gitmesh.host.pull.poll_script import WatchedRefs
+from gitmesh.host.pull.poll_script import QuickPolls, WatchedRefs
 from gitmesh.trust.documents import FRESH_REF
 from gitmesh.trust.shortcuts import fingerprint, save_shortcut
 from gitmesh.vault.mailbox import CONFIRMS, SEALED
 
 _CONTROLLER_INPUTS = ("refs/heads/main", "refs/gitmesh/approval")
 _ANSWERS = "refs/gitmesh/answers/"
+_DEPLOY_SECONDS = 5
+"""How long the controller usually needs in a small mesh, once it has seen a merge."""
 
 
 def update_watch(node: LocalNode, newest: OpenedBundle, fetched: FetchedDocuments, now: int) -> Watch:
@@ -38,7 +40,8 @@ def update_watch(node: LocalNode, newest: OpenedBundle, fetched: FetchedDocument
         vault_refs and {ref: commit for ref, commit in vault_refs.items() if ref.startswith(SEALED)},
         has_controller and _controller_work(newest),
     )
-    last = load_watch(installed.root)
+    last, shared = load_watch(installed.root), shortest_interval(len(declaration.hosts))
+    interval = max(declaration.poll_interval, shared)
     origin, mailbox = fetched.remotes[0], fetched.remotes[-1]
     idle = [_watched(origin, (FRESH_REF,), _commits_below(origin.commits, FRESH_REF))]
     busy = [*idle, _mailbox_refs(mailbox, vault_refs)]
@@ -46,13 +49,16 @@ def update_watch(node: LocalNode, newest: OpenedBundle, fetched: FetchedDocument
         main = replace(_watched(origin, _CONTROLLER_INPUTS, None), is_awaited=True)
         reports = [_watched(mailbox, (mailbox_ref("report", "*"),), None)] if _awaits_reports(newest) else []
         idle, busy = [main, *idle], [main, *reports, *busy]
-    shared = shortest_interval(len(declaration.hosts))
+    elif shared < interval < TIMER_SECONDS:  # its wait then overlaps the controller's
+        quick = QuickPolls(count=(interval + _DEPLOY_SECONDS) // shared, gap=shared)
+        main = replace(_watched(origin, _CONTROLLER_INPUTS, None), quick_polls=quick)
+        idle, busy = [main, *idle], [main, *busy]
     watch = Watch(
         work=work,
         since=min(last.since, now) if last is not None and last.work == work else now,
         # Everybody waits for these two, and a mesh has only one of each.
         shortest=1 if has_controller or vault_refs is not None else shared,
-        interval=max(declaration.poll_interval, shared),
+        interval=interval,
         idle=tuple(idle),
         busy=tuple(busy),
     )

@@ -57,6 +57,11 @@ def test_polls_back_off_to_the_interval():
     assert list(watch().poll_times(2000))[:3] == [10, 20, 30]
 
 
+@pytest.mark.parametrize(("polled", "first"), [(2000, 10), (1993, 3), (1900, 0), (0, 0), (9000, 10)])
+def test_pull_does_not_postpone_the_next_poll(polled, first):
+    assert list(watch().poll_times(2000, polled))[:2] == [first, first + 10]
+
+
 @pytest.mark.parametrize("idle", [watch(interval=60), watch(nodes=120), watch(nodes=1000)])
 def test_idle_nodes_of_older_and_large_meshes_do_not_poll(idle):
     assert list(idle.poll_times(2000)) == []

@@ -7,19 +7,25 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 from collections import Counter
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.rotation import Phase
 from gitmesh.deploy.poll import poll_origin
-from gitmesh.host.node.installation import CONTROLLER_CACHE
+from gitmesh.host.node.home import CONTROLLER_CACHE
+from gitmesh.host.pull import pipeline
 from gitmesh.host.pull.extra_pulls import load_watch, plan_follow_up
 from gitmesh.host.pull.glance import glance
 from gitmesh.host.pull.pipeline import pull
-from gitmesh.host.pull.poll_script import PollStep, poll_script
+from gitmesh.host.pull.poll_script import FOLDER, PollStep, QuickPolls, poll_script
+from gitmesh.host.pull.unfinished_work import update_watch
+from gitmesh.repo.git import transport
+from gitmesh.repo.git.run import run_git
 from gitmesh.trust.documents import FRESH_REF
 from gitmesh.vault.state import VaultState
 from gitmesh.vault.store import STATE
@@ -36,7 +42,9 @@ SYSTEMCTL = """\
 #!/bin/sh
 case "$*" in
 *is-active*.timer) test ! -e "$0.timer-stopped" ;;
+"is-active gitmesh.service") test ! -s "$0.pulling" || { sed -i 1d "$0.pulling"; echo activating; } ;;
 is-active*) test ! -e "$0.running" || echo activating ;;
+start*--all*) echo "$*" >> "$0.log"; test ! -x "${0%/*}/controller" || exec controller ;;
 start*) echo "$*" >> "$0.log" ;;
 esac
 """
@@ -47,7 +55,7 @@ class Schedule:
 
     def __init__(self, world):
         self.world, self.dead, self.counts = world, set(), Counter()
-        self.due, self.refs, self.results = {}, {}, {}
+        self.due, self.refs, self.results, self.polled = {}, {}, {}, {}
         self.systemctl = world.folder / "bin/systemctl"
         self.systemctl.parent.mkdir()
         self.systemctl.write_text(SYSTEMCTL)
@@ -55,8 +63,9 @@ class Schedule:
 
     def pull(self, node):
         world = self.world
-        result = glance(world.root(node), world.now) or pull(world.installed(node), world.now, timed=True)
-        follow_up = plan_follow_up(result, load_watch(world.root(node)), world.now)
+        result = glance(world.root(node), world.now, timed=True)
+        result = result or pull(world.installed(node), world.now, timed=True)
+        follow_up = plan_follow_up(result, load_watch(world.root(node)), world.now, self.polled.get(node))
         self.due[node] = [(world.now + each.at, each.is_pull) for each in follow_up.steps]
         self.refs[node], self.results[node] = follow_up.refs, result
         self.counts[node, "pull"] += 1
@@ -68,9 +77,14 @@ class Schedule:
             assert self.world.deploy(cache=cache).refusals == ()
             poll.save(cache)
 
-    def started_by_poll(self, node):
-        """Run one poll, and return what it started."""
-        script = poll_script(self.world.root(node), [PollStep(0)], self.refs[node])
+    def fake(self, program, script):
+        file = self.systemctl.with_name(program)
+        file.write_text(f"#!/bin/sh\n{script}\n")
+        file.chmod(0o755)
+
+    def started_by_poll(self, node, steps=(0,)):
+        """Run polls at the given seconds, and return what they started."""
+        script = poll_script(self.world.root(node), [*map(PollStep, steps)], self.refs[node])
         path = f"{self.systemctl.parent}:{os.environ['PATH']}"
         subprocess.run(["sh"], input=script, text=True, env={"PATH": path}, check=True)
         log = self.systemctl.with_suffix(".log")
@@ -80,6 +94,7 @@ class Schedule:
 
     def poll(self, node):
         self.counts[node, "poll"] += 1
+        self.polled[node] = self.world.now
         started = self.started_by_poll(node)
         if "controller" in started:
             self.deploy()
@@ -102,6 +117,7 @@ class Schedule:
     def tick(self, after):
         """Let `after` seconds pass without polls, and fire the timers three seconds apart."""
         self.world.pass_time(after)
+        self.polled.clear()
         for node in NODES:
             self.world.pass_time(3)
             if node not in self.dead:
@@ -112,7 +128,9 @@ class Schedule:
         self.deploy()
         for _ in range(3):
             self.tick(0)
-        self.poll("delphi")
+        for node in NODES:
+            self.poll(node)
+            (self.world.root(node) / FOLDER / "quick").unlink(missing_ok=True)
         self.tick(300)
         return self
 
@@ -202,16 +220,106 @@ def test_controller_is_woken_only_once_it_can_see_the_merge(mesh, state):
     assert [mesh.started_by_poll("delphi") for _ in range(2)] == [{"controller"}, set()]
 
 
-def test_idle_controller_makes_one_request_and_ignores_similar_refs(mesh):
+def test_idle_controller_makes_one_request_and_ignores_similar_refs(mesh, monkeypatch):
     world, trace = mesh.world, mesh.world.folder / "trace"
     git(world.bare, "update-ref", f"refs/heads/copy/{FRESH_REF}", "main")
-    counting = mesh.systemctl.with_name("timeout")
-    counting.write_text(f'#!/bin/sh\necho >> {trace}\nshift\nexec "$@"\n')
-    counting.chmod(0o755)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("PATH", f"{counting.parent}:{os.environ['PATH']}")
-        assert mesh.started_by_poll("delphi") == set()
+    mesh.fake("timeout", f'echo >> {trace}; shift; exec "$@"')
+    monkeypatch.setenv("PATH", f"{mesh.systemctl.parent}:{os.environ['PATH']}")
+    assert mesh.started_by_poll("delphi") == set()
     assert trace.read_text() == "\n"
+
+
+def test_idle_mesh_receives_no_pull_request_or_branch(mesh, monkeypatch):
+    world, sent = mesh.world, mesh.world.folder / "sent"
+    names = (f"refs/{kind}/{number}/head" for kind in ("heads", "pull") for number in range(3000))
+    main = git(world.bare, "rev-parse", "main")
+    (world.bare / "packed-refs").write_text("".join(f"{main} {each}\n" for each in sorted(names)))
+    # Git runs this program from its own directory, whatever the PATH.
+    mesh.fake("git", f'exec {shutil.which("git")} --exec-path={mesh.systemctl.parent} "$@"')
+    mesh.fake("git-upload-pack", f'{shutil.which("git")} upload-pack "$@" | tee -a {sent}')
+    monkeypatch.setenv("PATH", f"{mesh.systemctl.parent}:{os.environ['PATH']}")
+    monkeypatch.setattr(transport, "run_git", run_git)
+    for node in NODES:
+        assert mesh.started_by_poll(node) == set()
+        mesh.pull(node)
+    assert not pull(world.installed("delphi"), world.now).failed
+    world.pass_time(600)
+    mesh.deploy()
+    mesh.deploy()
+    assert FRESH_REF.encode() in sent.read_bytes() and b"/2999/head" not in sent.read_bytes()
+
+
+def count_pauses(mesh):
+    """Make sleeping instant, and return the file that lists each pause."""
+    mesh.fake("sleep", 'echo $1 >> "$0.log"; event="$0.$(wc -l < "$0.log")"; test ! -e $event || . $event')
+    return mesh.systemctl.with_name("sleep.log")
+
+
+def test_node_polls_quickly_from_a_merge_until_its_deploy(mesh):
+    pauses = count_pauses(mesh)
+    assert mesh.started_by_poll("athens", (10,)) == set() and pauses.read_text().split() == ["10"]
+    mesh.world.commit_push()
+    assert mesh.started_by_poll("athens", (0, 3)) == set()
+    mesh.pull("athens")  # the timer's pull replaces the script
+    pauses.unlink()
+    deploy = f"git -C {mesh.world.bare} update-ref {FRESH_REF} main"
+    pauses.with_name("sleep.2").write_text(deploy)
+    assert mesh.started_by_poll("athens", (10, 20)) == {"pull"}
+    assert pauses.read_text().split() == ["1", "1", "8", "10"]
+
+
+def test_quick_polls_end_if_a_merge_is_never_deployed(mesh):
+    pauses = count_pauses(mesh)
+    mesh.world.commit_push()
+    assert mesh.started_by_poll("athens", (0, 10, 20, 30)) == set()
+    assert pauses.read_text().split() == ["0", *["1"] * 16, "4", "10"]
+
+
+@pytest.mark.parametrize(
+    ("nodes", "interval", "quick"),
+    [(3, 5, QuickPolls(10, 1)), (8, 5, QuickPolls(2, 4)), (10, 5, None), (1000, 5, None), (3, 60, None)],
+)
+def test_only_small_meshes_watch_main_on_every_node(mesh, monkeypatch, nodes, interval, quick):
+    def in_mesh_of_that_size(node, newest, *rest):
+        hosts = {f"n{each}.internal": "10.0.0.1" for each in range(nodes)}
+        declaration = replace(newest.declaration, hosts=hosts, poll_interval=interval)
+        return update_watch(node, replace(newest, declaration=declaration), *rest)
+
+    monkeypatch.setattr(pipeline, "update_watch", in_mesh_of_that_size)
+    pull(mesh.world.installed("athens"), mesh.world.now, timed=True)
+    watch = load_watch(mesh.world.root("athens"))
+    assert [each.quick_polls for each in watch.idle if each.commits is None] == [quick] * bool(quick)
+    if nodes == 1000:
+        assert not [*watch.poll_times(watch.since, 0), *watch.poll_times(mesh.world.now, 0)]
+
+
+def test_controllers_node_looks_at_main_throughout_a_long_pull(mesh):
+    pauses = count_pauses(mesh)
+    mesh.systemctl.with_suffix(".pulling").write_text("\n" * 2)
+    pauses.with_name("sleep.4").write_text(f"git -C {mesh.world.bare} update-ref refs/heads/main main~")
+    assert mesh.started_by_poll("delphi", (10, 20)) == {"controller"}
+
+
+def test_vault_does_not_wait_for_a_controller_that_posts_to_the_forge(mesh):
+    world, cache = mesh.world, mesh.world.root("delphi") / CONTROLLER_CACHE
+    world.commit_push()
+    publish = f"git -C {world.bare} update-ref {FRESH_REF} main; sleep 0.1; touch {cache}/{FRESH_REF}"
+    ended = world.folder / "ended"
+    mesh.fake("controller", f"exec > /dev/null 2>&1; trap 'touch {ended}' TERM; {publish}; sleep 9 & wait")
+    assert mesh.started_by_poll("delphi") == {"controller", "pull"}
+    assert not ended.exists()
+
+
+def test_provider_ends_idle_pulls_early_but_notices_a_lost_login(mesh, store):
+    world, root = mesh.world, mesh.world.root("sparta")
+    mesh.tick(0)
+    assert glance(root, world.now, timed=True) and not glance(root, world.now)
+    store.server.logins.clear()
+    minutes = 0
+    while glance(root, world.pass_time(60), timed=True):
+        minutes += 1
+    mesh.pull("sparta")
+    assert 0 < minutes < 4 and "gitea_athens_a" in store.server.logins
 
 
 def test_unreachable_origin_starts_nothing(mesh):

@@ -16,6 +16,7 @@ from gitmesh.host import adapters
 from gitmesh.host.adapters.base import (
     Adapter,
     Backend,
+    BackendDownError,
     Consumer,
     Credential,
     EnsureResult,
@@ -163,10 +164,11 @@ def use_fake_servers(servers: Servers) -> Iterator[None]:
         login: str | None = None,
         *,
         hosts: Mapping[str, str],
-        stamp: str | None = None,
-        extensions: object = (),
+        **_: object,
     ) -> None:
         if check == "postgres":
+            if hosts[fields["host"]] not in servers:
+                raise BackendDownError("nobody has started that server")
             servers.of(hosts[fields["host"]]).sign_in(login or "", secret, fields["database"])
 
     with pytest.MonkeyPatch.context() as patch:

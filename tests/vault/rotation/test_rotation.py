@@ -309,7 +309,7 @@ def test_a_consumer_that_moves_takes_its_login_along(rotated: RotationMesh) -> N
 
 
 @pytest.mark.rule("D2", "B11")
-def test_c112_a_consumer_gets_nothing_until_its_provider_has_confirmed(tmp_path: Path) -> None:
+def test_c112_a_consumer_gets_nothing_until_its_login_works(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     world.deploy()
     with use_fake_servers(Servers()):

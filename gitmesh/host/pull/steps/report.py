@@ -29,6 +29,7 @@ from gitmesh.host.node.disks import DISK_FULL_ERRNOS
 from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.node.outbox import load_outbox
 from gitmesh.host.providers.provision import ProvisionResult
+from gitmesh.host.pull.first_logins import untested_waits
 from gitmesh.host.pull.image_check import follow_image_check
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_rollout import proven_here
@@ -191,6 +192,7 @@ def _add_step_results(node: LocalNode, result: PullResult, work: StepResults) ->
         result.remarks.append(f"{id_}: {remark}")
     waits = [each for each in work.provided.provision.waiting if each.assignment not in summary.stopped]
     result.unanswered = tuple(each for each in waits if "@" in each.on or each.on == VAULT)
+    result.untested = untested_waits(work.admitted.bundle)
     before = last_reported(load_outbox(node.root), node.name, "stands", AssignmentNote)
     declaration = work.admitted.bundle.declaration
     result.stands = tuple(to_format1.assignment_notes(summary, declaration, rollout, before, node.now))

@@ -215,7 +215,7 @@ def test_long_log_line_keeps_the_cause_at_its_end() -> None:
 
 def test_message_is_redacted_and_log_lines_can_be_disabled(tmp_path) -> None:
     value = SecretValue("a", 1, Secret("a-secret-of-some-length"))
-    taken = SimpleNamespace(values=Values({"a@b.c": value}), applying={})
+    taken = SimpleNamespace(values=Values({"a@b.c": value}), applying={}, untried={})
     found = replace(DOWN, message="refused a-secret-of-some-length", lines=("a line",))
     assert redact_condition(tmp_path, found, taken) == replace(found, message="refused ********")
     found = replace(found, run=FailedRun("b", 1, 2, ("got a-secret-of-some-length",)))
