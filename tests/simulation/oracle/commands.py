@@ -157,7 +157,9 @@ def _unfounded_failure(ledger: Ledger, ending: Ending) -> Iterator[Falsehood]:
         "error": ending.document.get("error")
     }
     message = json.dumps([problems, wait.get("status", {}).get("causes")]) + ending.errors
-    if names_outage(ledger, message, ending.moment) or (commit and may_have_caused_failure(ledger, commit)):
+    if names_outage(ledger, message, ending.moment):
+        return
+    if commit and may_have_caused_failure(ledger, commit, message):
         return
     if commit and wait.get("verdict") == "superseded":
         yield from why_not_superseded(ledger, commit)
@@ -175,7 +177,8 @@ def _unfounded_failure(ledger: Ledger, ending: Ending) -> Iterator[Falsehood]:
     broken = {each.service for each in failures_since(ledger, ending.moment)}
     broken.update(name for name in SERVICES if has_failed(ledger, ending.base, name, since=0))
     broken.update(name for name, each in ledger.main.tip.services.items() if lacks_certificate(each))
-    broken.update(name for name in SERVICES if has_reverted_secret(ledger, name, ending.base))
+    if "secret" in message:
+        broken.update(name for name in SERVICES if has_reverted_secret(ledger, name, ending.base))
     if ending.words[0] == "sync":
         errors = (each["subject"] for each in wait.get("unmet", ()) if each["kind"] == "site-error")
         broken.update(each for each in errors if was_off(ledger, ending.moment, each))

@@ -93,11 +93,10 @@ def _check_blame(ledger: Ledger, commit: Commit, comment: str, claim: str) -> No
     innocence = [Falsehood("innocent", "this change has broken nothing")]
     account = comment.partition("<!-- advice -->")[0]
     is_outage = names_outage(ledger, account, commit.moment, or_idle_node=True)
-    ledger.judge(
-        Check.RED_COMMENT, claim, [] if is_outage or may_have_caused_failure(ledger, commit) else innocence
-    )
+    is_founded = is_outage or may_have_caused_failure(ledger, commit, account)
+    ledger.judge(Check.RED_COMMENT, claim, [] if is_founded else innocence)
     if _ADVISES_REVERT.search(comment):
-        is_suspect = may_have_caused_failure(ledger, commit, or_inherited=False)
+        is_suspect = may_have_caused_failure(ledger, commit)
         ledger.judge(Check.REVERT_ADVICE, f"{claim} and advises a revert", [] if is_suspect else innocence)
 
 

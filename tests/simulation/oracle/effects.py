@@ -222,8 +222,8 @@ def _moved(old: Commit, new: Commit) -> list[str]:
     return [name for name, each in new.services.items() if each.lead != old.services[name].lead]
 
 
-def may_have_caused_failure(ledger: Ledger, commit: Commit, *, or_inherited: bool = True) -> bool:
-    """`or_inherited` also counts what holds up any change and no revert fixes.
+def may_have_caused_failure(ledger: Ledger, commit: Commit, account: str = "") -> bool:
+    """With the `account` of a failure, also count what it names of the things that hold up any change.
 
     That is a name that already lacked a certificate, or a secret that the vault rejects.
     """
@@ -235,10 +235,10 @@ def may_have_caused_failure(ledger: Ledger, commit: Commit, *, or_inherited: boo
     for service in {*changed, *consumers}:
         intents = [each.services[service] for each in _answered_for(ledger, commit)]
         bad_names = {each.host for each in intents if lacks_certificate(each)}
-        if bad_names - {"" if or_inherited else parent.services[service].host}:
+        if bad_names - {"" if "certificate" in account else parent.services[service].host}:
             return True
         if has_failed(ledger, commit, service, since=commit.moment):
             return True
-        if or_inherited and has_reverted_secret(ledger, service, commit):
+        if "secret" in account and has_reverted_secret(ledger, service, commit):
             return True
     return False

@@ -75,10 +75,11 @@ def _unplanned(ledger: Ledger, old: Container | None, new: Container) -> Iterato
 
 
 def _was_taken_away(ledger: Ledger, container: Container) -> bool:
-    """Return whether a commit removed the running copy. Its node may apply that and its return at once."""
+    """Return whether a deployment removed the copy. Its node may apply that and its return at once."""
     moments = enumerate(ledger.truth.moments)
     started = next(index for index, each in moments if each.serving.get(container.copy) is container)
-    later = [each for each in ledger.main.commits if each.moment >= started and container.service in SERVICES]
+    deployed = ledger.main.deployed() if container.service in SERVICES else ()
+    later = [each for each in deployed if each.moment >= started]
     return any(container.node not in each.services[container.service].running_on for each in later)
 
 
