@@ -13,6 +13,7 @@ from gitmesh.app.ci.ledger import MergedChange
 from gitmesh.app.status.service_history import ServiceHistory
 from gitmesh.app.waiting.pushed_change import new_images
 from gitmesh.app.workspace.change_edits import ChangeEdits
+from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.deploy_files import deploy_files
 from gitmesh.assess.history import HistoryEvent
 from gitmesh.assess.merge_result import MergeScope
@@ -31,6 +32,7 @@ from gitmesh.repo.git.tree import changed_files
 _Altered = Mapping[str, frozenset[RevisionPart]]
 _Files = Mapping[str, bytes]
 _Revisions = Mapping[str, Revision]
+_Sides = tuple[Checkout | None, Checkout | None]
 
 
 class _Effect(Struct, frozen=True):
@@ -99,15 +101,25 @@ def _own_effect(
         return _effect_between(old, new, approval.paths)
 
     edited = changed_files(edits.cache, edits.base, edits.commit)
-    if sides := _isolate_change(edits, previous, approval.commit):
+    is_repair = edits.before.resolve()[1] and not edits.after.resolve()[1]
+    has_shared_files = not _belong_to_services(edited, edits, history)
+    # Both accepted sides have the repairing edit, which in a shared file may have altered any service.
+    accepted = (None, None) if is_repair and has_shared_files else edits.accepted_sides(approval.commit)
+    if sides := _isolate_change(edits, accepted, previous, approval.commit):
         paths = [path for path in approval.paths if sides[0].get(path) != sides[1].get(path)]
         own = _effect_between(read_revisions(sides[0]), read_revisions(sides[1]), paths)
+        if not is_repair:
+            return own
         # The main before a repair has no revisions, which leaves only the edited files as evidence.
-        is_repair = edits.before.resolve()[1] and not edits.after.resolve()[1]
-        by_files = dict(_with_edited_files(old, new, history, edited)) if is_repair else {}
+        if repaired := accepted[0]:
+            repairing = list(edits.before.differing({path: repaired.files.get(path) for path in edited}))
+            by_files = dict(_with_edited_files(old, new, history, repairing))
+        else:  # `own` already has the consumers whose values it changes
+            altered = altered_revisions(old, new).items()
+            by_files = {id_: each for id_, each in altered if history.own_files(id_, edited)}
         return replace(own, altered={**by_files, **own.altered})
     whole = replace(_effect_between(old, new, approval.paths), with_secrets=())
-    if not _belong_to_services(edited, edits, history):
+    if has_shared_files:
         return whole
     return replace(whole, altered=dict(_with_edited_files(old, new, history, edited)), paths=())
 
@@ -119,15 +131,16 @@ def _effect_between(old: _Revisions, new: _Revisions, paths: Collection[str]) ->
     return _Effect(altered, paths, with_secrets, with_same_hosts)
 
 
-def _isolate_change(edits: ChangeEdits, previous: str, deployed: str) -> tuple[_Files, _Files] | None:
+def _isolate_change(
+    edits: ChangeEdits, accepted: _Sides, previous: str, deployed: str
+) -> tuple[_Files, _Files] | None:
     """Return two deployments that differ only in the change.
 
     Return None if refusals and conflicts keep it from being told from the others.
     """
     last, first = edits.open(deployed), edits.open(previous)
     pairs = (
-        # A repair also answers for what the file that it corrects has held back.
-        edits.accepted_sides(deployed) if edits.after.resolve()[1] else (edits.before, edits.after),
+        accepted,
         (edits.reverted_in(last), last),
         (first, edits.applied_to(first)),
     )

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+from difflib import SequenceMatcher
 from functools import cached_property
-from itertools import pairwise
+from itertools import islice, pairwise
 from pathlib import Path
 
 from msgspec import Struct
@@ -18,8 +19,8 @@ from gitmesh.core.model.revision_values import Values, changed_values, read_valu
 from gitmesh.repo.git.log import main_line
 from gitmesh.repo.git.tree import changed_files
 
-_MAX_REPAIR_FILES = 8
-"""How many files of a repair are tried alone. Each try resolves the mesh twice."""
+_MAX_REPAIR_EDITS = 8
+"""How many edits of a repair are tried alone. Each try resolves the mesh twice."""
 
 
 class ChangeEdits(Struct, frozen=True, dict=True):
@@ -67,12 +68,13 @@ class ChangeEdits(Struct, frozen=True, dict=True):
         return None, None
 
     def _repairs(self, later: str) -> Iterator[tuple[Checkout, Checkout, Sequence[str]]]:
-        """Yield the repair of main. Single files come first, because the others may override the change."""
+        """Yield the repair of main. Single edits come first, because the others may override the change."""
         for base, commit in pairwise([self.base, self.commit, *main_line(self.cache, self.commit, later)]):
             if not _refused(repaired := self.open(commit)):
                 refused, paths = self.open(base), changed_files(self.cache, base, commit)
-                if len(paths) > 1:
-                    yield from ((refused, repaired, [path]) for path in paths[:_MAX_REPAIR_FILES])
+                for path, blob in islice(_single_edits(refused, repaired, paths), _MAX_REPAIR_EDITS):
+                    if len(paths) > 1 or blob != repaired.files.get(path):
+                        yield refused, refused.preview({path: blob}), [path]
                 if commit != self.commit:
                     yield refused, repaired, paths
                 return
@@ -125,6 +127,18 @@ class ChangeEdits(Struct, frozen=True, dict=True):
 def _merge(base: Checkout, edited: Checkout, other: Checkout, paths: Sequence[str]) -> Checkout | None:
     files, conflicts = merge_paths(base.files, other.files, edited.files, paths)
     return None if conflicts else other.preview(files)
+
+
+def _single_edits(old: Checkout, new: Checkout, paths: Sequence[str]) -> Iterator[tuple[str, bytes | None]]:
+    """Yield each file with only one run of its changed lines. An added or deleted file is one edit."""
+    for path in paths:
+        if path not in old.files or path not in new.files:
+            yield path, new.files.get(path)
+            continue
+        was, now = (each.files[path].splitlines(keepends=True) for each in (old, new))
+        for kind, start, end, new_start, new_end in SequenceMatcher(None, was, now).get_opcodes():
+            if kind != "equal":
+                yield path, b"".join((*was[:start], *now[new_start:new_end], *was[end:]))
 
 
 def _values_of(checkout: Checkout | None) -> dict[str, Values]:
