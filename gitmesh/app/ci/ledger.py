@@ -26,7 +26,7 @@ class RejectedPost(Struct, frozen=True):
     delay: int
 
 
-class Replacement(Struct):
+class ReplacedParts(Struct):
     """What later commits have replaced of a change, in any deployment up to the numbered `approval`."""
 
     approval: int = 0
@@ -53,7 +53,7 @@ class MergedChange(Struct, kw_only=True):
     """The commits of the changes that share a service with it."""
     refusals: set[tuple[str, str]] | None = None
     """The code and subject of each refusal that it has introduced, once main has been refused."""
-    replacement: Replacement = field(default_factory=Replacement)
+    replacement: ReplacedParts = field(default_factory=ReplacedParts)
     revertible_at: tuple[str, bool] = ("", False)
     """A commit of main, and whether a revert would work there."""
 

@@ -9,7 +9,7 @@ from itertools import takewhile
 
 from msgspec.structs import replace
 
-from gitmesh.app.ci.ledger import MergedChange, Replacement
+from gitmesh.app.ci.ledger import MergedChange, ReplacedParts
 from gitmesh.app.ci.merge_scope import find_scope
 from gitmesh.app.status.mesh_status import deployment_status
 from gitmesh.app.status.published import PublishedMesh, fetch_into_cache
@@ -139,12 +139,13 @@ class MergeObserver:
             rest, is_whole = rest.without(result.replaced_services), False
         return self._judge_replaced(change, scope, replaced)
 
-    def _replacement(self, change: MergedChange, scope: MergeScope) -> Replacement:
+    def _replacement(self, change: MergedChange, scope: MergeScope) -> ReplacedParts:
         """Compare each deployment with the change once. A node may skip the one that restores a value."""
         found, names = change.replacement, set(map(module_of, scope.services))
         first = max(found.approval + 1, scope.approval)
         for approval in reversed(list(takewhile(lambda each: each.seq >= first, self._history.approvals))):
-            if approval.commit != change.commit:
+            is_all_replaced = found.edits and names <= found.services
+            if approval.commit != change.commit and not is_all_replaced:
                 edits = self._replaced(change, approval.commit)
                 lost = self._edits(change).overridden_services(
                     approval.commit, names, is_edited_again=bool(edits)
