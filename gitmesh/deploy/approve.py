@@ -79,7 +79,7 @@ class Operator(Struct, frozen=True):
 
     def _is_deploy_unchanged(self, seen: Agenda) -> bool:
         """Return whether origin still has the deploy that the reviewed agenda is based on."""
-        at = remote_refs(self.origin.url, [WHOLE_REF], access=self.origin.access)
+        at = remote_refs(self.origin.url, [WHOLE_REF], access=self.origin.access, cache=self.origin.cache)
         return at.get(WHOLE_REF) == seen.remote_state.seen.refs.get(WHOLE_REF)
 
     def _refresh_agenda(self, chosen: Sequence[Proposal]) -> Agenda:

@@ -21,6 +21,7 @@ from gitmesh.repo.git.objects import (
     folders_of,
     open_files,
     read_files,
+    read_ref,
     set_refs,
     tree_of,
     trees_of,
@@ -43,7 +44,7 @@ LAST_WHOLE, LAST_MAIN = "refs/last/whole", "refs/last/main"
 _ALL_REFS_LIMITS = ResourceLimits(seconds=1800)
 """A mesh of 10,000 nodes has as many refs, and git needs minutes to transfer them."""
 _MAIN = "refs/heads/main"
-DEFAULT_BRANCH_REFS = ("refs/heads/deploy", WHOLE_REF)
+_DEFAULT_BRANCH = ("refs/heads/deploy", WHOLE_REF)
 _ABSENT = ""
 """The push lease for a ref that must not exist yet."""
 _AUTHOR = "deploy"
@@ -78,23 +79,40 @@ def fetch_main(cache: Path, origin: str, access: Access | None = None) -> str | 
 
 
 def fetch_with_main(
-    cache: Path, origin: str, branch: Sequence[str], access: Access | None = None, *, readers: bool = True
-) -> tuple[str | None, dict[str, str]]:
-    """Return main's tip and the deploy refs, including node and shard refs if `readers` is set.
+    cache: Path, origin: str, access: Access | None, *, readers: bool
+) -> tuple[str | None, Mapping[str, str] | None]:
+    """Return main's tip and, from the same connection, the deploy refs if the branch has its default name.
 
-    A single connection gives a consistent snapshot.
+    Only an earlier deploy in `cache` can show that. Otherwise, a branch of that name may be the user's own.
     """
-    if not cache.exists():
-        init_bare(cache)
-    patterns = (*branch, FRESH_REF, MOVED_REF, *((shard_ref("*"), node_ref("*")) if readers else ()))
-    refs = fetch(cache, origin, [_MAIN, *patterns], _ALL_REFS_LIMITS, access)
+    deployed = {read_ref(cache, each) for each in _DEFAULT_BRANCH} if (cache / "HEAD").exists() else {None}
+    if None in deployed or len(deployed) > 1:
+        return fetch_main(cache, origin, access), None
+    refs = fetch(cache, origin, [_MAIN, *_deploy_patterns(_DEFAULT_BRANCH, readers=readers)], access=access)
     return refs.pop(_MAIN, None), refs
 
 
-def open_deploy_refs(
-    cache: Path, refs: Mapping[str, str], branch: Sequence[str], *, readers: bool = True
+def _deploy_patterns(branch: Sequence[str], *, readers: bool) -> tuple[str, ...]:
+    return *branch, FRESH_REF, MOVED_REF, *((shard_ref("*"), node_ref("*")) if readers else ())
+
+
+def fetch_deploy_refs(
+    cache: Path,
+    origin: str,
+    branch: Sequence[str],
+    access: Access | None = None,
+    *,
+    readers: bool = True,
+    refs: Mapping[str, str] | None = None,
 ) -> FetchedRefs:
-    """Read the deploy in `refs`. With `readers`, node files are read on access: few of them are needed."""
+    """Fetch origin's deploy refs into `cache`, unless `fetch_with_main` has returned them as `refs`.
+
+    Only the controller sets `readers`, for the node and shard refs. Its node files are read on access,
+    because it needs few of them.
+    """
+    if refs is None or branch != _DEFAULT_BRANCH:
+        # A single connection gives a consistent snapshot.
+        refs = fetch(cache, origin, _deploy_patterns(branch, readers=readers), _ALL_REFS_LIMITS, access)
     tip = next((refs[ref] for ref in (WHOLE_REF, *branch) if ref in refs), None)
     if tip is None:
         return FetchedRefs(refs, None, {})

@@ -6,7 +6,6 @@ import json
 import shlex
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
-from functools import partial
 from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -22,11 +21,10 @@ from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
 from gitmesh.deploy.content import approved_record, full_record
 from gitmesh.deploy.irreversible import first_missing_root, has_next_root, missing_root_refusal
 from gitmesh.deploy.publish import (
-    DEFAULT_BRANCH_REFS,
     FetchedRefs,
     branch_refs,
+    fetch_deploy_refs,
     fetch_with_main,
-    open_deploy_refs,
     remember_tips,
 )
 from gitmesh.deploy.resolve_commit import resolve_commit
@@ -255,15 +253,14 @@ class Origin(Struct, frozen=True):
         Also pins new trust roots and, unless `restored`, saves the counters. Raises `RepoError`, and
         `VerificationError` if the deploy is not this mesh's or was rolled back.
         """
-        fetch = partial(fetch_with_main, self.cache, self.url, access=self.access, readers=readers)
-        commit, fetched = fetch(DEFAULT_BRANCH_REFS)
+        commit, fetched = fetch_with_main(self.cache, self.url, self.access, readers=readers)
         if commit is None:
             raise self._missing_main_error()
         tree = open_cached_tree(self.cache, commit)
         mesh, refused = load_or_refuse(tree.files, unread=tree.refusals)
-        if branch_refs(mesh) != DEFAULT_BRANCH_REFS:
-            _, fetched = fetch(branch_refs(mesh))
-        refs = open_deploy_refs(self.cache, fetched, branch_refs(mesh), readers=readers)
+        refs = fetch_deploy_refs(
+            self.cache, self.url, branch_refs(mesh), self.access, readers=readers, refs=fetched
+        )
         roots, root_error = self._select_roots(commit, tree.files, refs.files)
         # Without mesh.yaml, the whole mesh was moved or removed, which restoring one file would not repair.
         if (

@@ -417,12 +417,17 @@ class _VaultRun(Struct, frozen=True):
             with suppress(RepoError):  # the host may reject the whole push because of the backup
                 self.mailbox.put(backup | changed, self.now)
                 return state
-        self.mailbox.put(changed, self.now)
+        try:
+            self.mailbox.put(changed, self.now)
+        finally:  # the host may have accepted some of the refs
+            self._push_backup(backup)
+        return state
+
+    def _push_backup(self, backup: Mapping[str, Mapping[str, bytes]]) -> None:
         try:
             self.mailbox.put(backup, self.now)
         except RepoError as error:
             self.result.remarks.append(f"the store could not be backed up to the mailbox: {error.message}")
-        return state
 
     def _publish_reveals(self, state: VaultState, kept: Mapping[str, StoredValue]) -> None:
         """Publish reveals, then record them. If interrupted in between, the next run finds the files."""

@@ -35,5 +35,5 @@ def store(monkeypatch: pytest.MonkeyPatch) -> Store:
     monkeypatch.setattr(backends, "adapter", adapter)
     monkeypatch.setattr(sign_in, "authenticate", lambda *_, **__: None)
     monkeypatch.setattr(first_logins, "sign_in", try_first_login)
-    monkeypatch.setattr(first_logins, "_EXPECTED_SECONDS", 0)  # no provider pulls meanwhile
+    monkeypatch.setattr(first_logins, "_WAIT_SECONDS", 0)  # no provider pulls meanwhile
     return its

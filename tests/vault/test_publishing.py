@@ -40,3 +40,8 @@ def test_secrets_precede_a_backup_that_has_failed_before(world: World, monkeypat
     world.confirm("sparta", {DATABASE: 1})
     world.pull("delphi")
     assert BACKUP not in pushes[0] and pushes[1:] == [{BACKUP}]
+
+
+def test_backup_is_pushed_although_a_node_s_secrets_are_declined(world: World, monkeypatch):
+    record_pushes(monkeypatch, declined="refs/gitmesh/sealed/athens")
+    assert world.pull("delphi").failed and world.refs(BACKUP)

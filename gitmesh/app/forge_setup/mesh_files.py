@@ -11,6 +11,8 @@ from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import committed_bytes
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.core.model.heartbeat import shortest_interval
+from gitmesh.core.model.schedule import seconds
 from gitmesh.deploy.standby import ROLE_VARIABLE
 from gitmesh.forge.base import Forge
 from gitmesh.repo.yaml.edit import put, put_in_block
@@ -18,7 +20,7 @@ from gitmesh.repo.yaml.edit import put, put_in_block
 COMMIT_TITLE = "Set up the forge"
 _CONTROLLER = "modules/gitmesh-controller/module.yaml"
 _TIMERS = _QUICK_TIMER, _SLOW_TIMER = b"at: every 30s", b"at: every 1m"
-"""The controller's schedules. With a `poll-interval`, its node's polls start it after a merge."""
+"""The controller's schedules. The slow one suffices if its node's polls notice a merge sooner."""
 
 
 def setup_changes(
@@ -26,7 +28,8 @@ def setup_changes(
 ) -> dict[str, bytes | None]:
     """Return the files that differ from what the forge needs. None deletes a file."""
     mesh, blob = checkout.mesh, checkout.files["mesh.yaml"]
-    timer = _SLOW_TIMER if mesh.poll_interval else _QUICK_TIMER
+    interval = max(seconds(mesh.poll_interval or "1m"), shortest_interval(len(mesh.nodes)))
+    timer = _SLOW_TIMER if interval <= 30 else _QUICK_TIMER
     files, folder = {**ci.files, **dict(_polling_controller(checkout, timer))}, checkout.folder
     with edit_errors("mesh.yaml"):
         if (mesh.origin, mesh.mailbox) != (origin, mailbox):

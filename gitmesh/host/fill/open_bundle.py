@@ -71,13 +71,6 @@ class HeldSecret(Struct, frozen=True):
     made: int | None = None
 
 
-class FirstLogin(Struct, frozen=True):
-    """A login that its provider may not have set yet, and the time `since` which the vault has offered it."""
-
-    value: SecretValue
-    since: int
-
-
 class OpenedBundle(Struct, frozen=True):
     """A verified bundle with its decrypted secrets and provider answers.
 
@@ -100,7 +93,7 @@ class OpenedBundle(Struct, frozen=True):
     renewed: bool = False
     held: Mapping[str, HeldSecret] = field(default_factory=dict)
     keys: Mapping[str, KeyOrigin] = field(default_factory=dict)
-    untried: Mapping[str, FirstLogin] = field(default_factory=dict)
+    untried: Mapping[str, SecretValue] = field(default_factory=dict)
 
 
 def answers_file(node: str) -> str:
@@ -198,7 +191,7 @@ class _OpenedSecrets(Struct):
     applying: dict[str, SecretValue] = field(default_factory=dict)
     all: dict[str, tuple[SecretValue, ...]] = field(default_factory=dict)
     files: Mapping[str, bytes] = field(default_factory=dict)
-    untried: dict[str, FirstLogin] = field(default_factory=dict)
+    untried: dict[str, SecretValue] = field(default_factory=dict)
 
     def held(self) -> dict[str, HeldSecret]:
         """Return each secret's values and highest version, for vault recovery."""
@@ -446,8 +439,7 @@ class _BundleOpener:
             asked and secret_version(asked.generation, asked.handed_sha256),
         )
         if first in found and found[first].value.reveal():
-            login = replace(found[first], by=by, is_outdated=not is_accepted)
-            opened.untried[secret] = FirstLogin(login, entry.since or 0)
+            opened.untried[secret] = replace(found[first], by=by, is_outdated=not is_accepted)
             if not _is_provisioned_here(spec):
                 return
         if real := tuple(each for each in found.values() if each.value.reveal()):

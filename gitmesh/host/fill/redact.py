@@ -155,8 +155,7 @@ def _shorten_line(line: str) -> str:
 
 
 def _bundle_secrets(bundle: OpenedBundle) -> Iterator[Secret]:
-    secrets = (*bundle.values.secrets.values(), *bundle.applying.values())
-    secrets += tuple(each.value for each in bundle.untried.values())
+    secrets = (*bundle.values.secrets.values(), *bundle.applying.values(), *bundle.untried.values())
     return (one.value for each in secrets for one in (each, each.beside) if one)
 
 

@@ -14,6 +14,7 @@ LOGIN_CHECKS = ("postgres", "mariadb", "redis", "amqp", "s3", "none")
 
 TIMEOUT_SECONDS = 10.0
 """The timeout for each response from the backend."""
+_OWN_DATABASE = "SELECT pg_has_role(datdba, 'MEMBER') FROM pg_database WHERE datname = current_database()"
 
 
 class NoCheckError(Exception):
@@ -34,6 +35,7 @@ def authenticate(
     limit: float = TIMEOUT_SECONDS,
     stamp: str | None = None,
     extensions: Collection[str] = (),
+    as_owner: bool = False,
 ) -> None:
     """Sign in with `login` and `secret` to the server in the contract's `fields`, or raise an error.
 
@@ -43,6 +45,7 @@ def authenticate(
     Raises `BackendDownError`, `BackendTimeoutError`, `RejectedError` with the backend's message,
     `NoCheckError`, `ResourceGoneError` for a missing or incomplete database, and `MissingStampError` if
     `stamp` is absent or the backend does not support stamps. PostgreSQL must also have the `extensions`.
+    With `as_owner`, somebody else's PostgreSQL database raises `NoCheckError`, because anybody may enter it.
     """
     if stamp is not None and check not in COPIED:
         raise MissingStampError
@@ -54,7 +57,14 @@ def authenticate(
             return
         case "postgres":
             _check_postgres_login(
-                fields, secret, login, hosts=hosts, limit=limit, stamp=stamp, extensions=extensions
+                fields,
+                secret,
+                login,
+                hosts=hosts,
+                limit=limit,
+                stamp=stamp,
+                extensions=extensions,
+                as_owner=as_owner,
             )
         case "mariadb":
             _check_mariadb_login(fields, secret, login, hosts=hosts, limit=limit, stamp=stamp)
@@ -79,6 +89,7 @@ def _check_postgres_login(
     limit: float,
     stamp: str | None,
     extensions: Collection[str],
+    as_owner: bool,
 ) -> None:
     """Sign in to the database, and raise `MissingStampError` if it lacks a given copy `stamp`."""
     from gitmesh.host.adapters.postgres_session import PostgresSession  # load the driver only if needed
@@ -89,6 +100,8 @@ def _check_postgres_login(
         address, port, login, secret, fields["database"], tls=tls, authority=authority, limit=limit
     ) as session:
         session.run("SELECT 1")
+        if as_owner and not session.one(_OWN_DATABASE):
+            raise NoCheckError(f"the database {fields['database']} belongs to another role")
         if extensions:
             installed = {row[0] for row in session.run("SELECT extname FROM pg_extension")}
             if missing := sorted(set(extensions) - installed):

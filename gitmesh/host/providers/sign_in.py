@@ -80,7 +80,7 @@ def sign_in_all(
             moves = value.phase in (Phase.MOVE, Phase.BACK)
             if check.check == "none" and moves and id_ not in healthy:
                 continue
-            mark = _fields_mark(check)
+            mark = fields_mark(check)
             if is_repeated := has_signed_in(last, value):
                 # The value stays confirmed even if the test fails, because the service may have used it.
                 _confirm_sign_in(provision_result, check.secret, value)
@@ -121,7 +121,7 @@ def sign_in_all(
                 _confirm_sign_in(provision_result, check.secret, value)
 
 
-def _fields_mark(check: CheckSpec) -> str:
+def fields_mark(check: CheckSpec) -> str:
     """Return a fingerprint of where and how a consumer signs in."""
     return hashlib.sha256(json.dumps(encode(check), sort_keys=True).encode()).hexdigest()[:16]
 
@@ -149,6 +149,7 @@ def sign_in(
     stamp: str | None = None,
     *,
     with_extensions: bool = False,
+    as_owner: bool = False,
     limit: float = TIMEOUT_SECONDS,
 ) -> None:
     """Sign in with `value`, raising the errors of `authenticate`."""
@@ -168,6 +169,7 @@ def sign_in(
         limit=limit,
         stamp=stamp,
         extensions=extensions,
+        as_owner=as_owner,
     )
 
 

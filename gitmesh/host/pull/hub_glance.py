@@ -119,7 +119,7 @@ def is_repeatable(result: PullResult) -> bool:
     """Return whether a pull changed nothing, and a hub's glance would notice the end of all its problems."""
     explained = {ApplyFailure(each.subject, each.message) for each in result.conditions}
     return (
-        not (result.new or result.stale or result.paused or result.unanswered or result.untested)
+        not (result.new or result.stale or result.paused or result.unanswered)
         and all(each.reason in _REPEATABLE for each in result.conditions)
         and explained.issuperset(result.failed)
     )

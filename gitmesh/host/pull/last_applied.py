@@ -13,6 +13,7 @@ from gitmesh.host.data.journal import load_journals
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.accepted_answers import hold_changed_answers
 from gitmesh.host.node.home import DamagedStateError
+from gitmesh.host.pull.first_logins import with_tested_logins
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps.admit import earlier_bundles, fill_allowed
@@ -51,10 +52,11 @@ def _fill_applied(
     bundle = opened(accepted)
     if bundle is None:
         return {}
+    bundle = with_tested_logins(node, bundle)
     values = bundle.values
     with suppress(DamagedStateError):
         if secrets_of and (previous := opened(node.state.accepted(secrets_of) or {})):
-            values = replace(values, secrets=previous.values.secrets)
+            values = replace(values, secrets=with_tested_logins(node, previous).values.secrets)
     answers, _ = hold_changed_answers(bundle.declaration.answers, values.answers, node.state.answers())
     bundle = replace(bundle, values=replace(values, answers=answers.answers(values.answers)))
     newest, earlier = fill_allowed(node, bundle), earlier_bundles(node, bundle)

@@ -1,6 +1,6 @@
 """Set new consumers' first logins before the rest of a pull, if the vault runs on their provider's node.
 
-A consumer receives its login only after the provider has confirmed it (D2), which otherwise takes a second
+A consumer can use its login only after the provider has set it (D2), which otherwise takes a second
 pull. Step 6 tests these logins again, and handles everything that fails or is skipped here.
 """
 

@@ -114,7 +114,7 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
     files = watched_files(node)  # taken first: a pull during which these files change is not idle
 
     fetched = fetch(node, timed=timed)
-    verified = verify(node, fetched)
+    verified, earlier_files = verify(node, fetched), fetched.accepted
     if timed and (changes := confirm_new_logins(node, verified)):
         earlier, fetched = verified.notes, fetch(node, timed=timed)
         verified = verify(node, fetched)  # the vault now delivers the logins to their consumers
@@ -122,7 +122,8 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
         verified.notes.remarks[:0] = (each for each in earlier.remarks if each not in verified.notes.remarks)
     work = None
     if verified.current is not None:
-        filled = fill(node, with_working_logins(node, verified.current, timed=timed))
+        bundle = with_working_logins(node, verified.current, earlier_files=earlier_files, timed=timed)
+        filled = fill(node, bundle)
         admitted = hold(node, admit(node, filled))
         applied = apply(node, admitted, clock)
         provided = provide(node, admitted, applied)

@@ -106,7 +106,7 @@ class WatchedRefs(Struct, frozen=True):
     is_awaited: bool = False
     """Whether the poll waits for the woken controller, in order to see what it publishes."""
     quick_polls: QuickPolls | None = None
-    """If the controller is elsewhere, the polls that await its deploy after its inputs have changed."""
+    """The polls that await the controller's deploy after a change, instead of waking it."""
 
     @property
     def remote(self) -> tuple[str, tuple[str, ...], str | None]:
@@ -160,7 +160,7 @@ def _list_commands(
 
 
 def _compare_commands(root: Path, number: int, refs: WatchedRefs, remote: int) -> Iterator[str]:
-    if refs.commits is not None or refs.quick_polls is not None:
+    if not (refs.is_awaited or refs.quick_polls):  # only merges are more urgent than the node's own pull
         yield '    test -z "$pulled" || return'
     selection = shlex.join(word for each in refs.patterns for word in ("-e", _line_pattern(each)))
     stored = f"listing_{remote}"

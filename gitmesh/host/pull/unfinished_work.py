@@ -45,22 +45,23 @@ def update_watch(node: LocalNode, newest: OpenedBundle, fetched: FetchedDocument
     origin, mailbox = fetched.remotes[0], fetched.remotes[-1]
     idle = [_watched(origin, (FRESH_REF,), _commits_below(origin.commits, FRESH_REF))]
     busy = [*idle, _mailbox_refs(mailbox, vault_refs)]
-    if has_controller:  # first, because the node's own poll then sees what it has published
-        main = replace(_watched(origin, _CONTROLLER_INPUTS, None), is_awaited=True)
-        reports = [_watched(mailbox, (mailbox_ref("report", "*"),), None)] if _awaits_reports(newest) else []
-        idle, busy = [main, *idle], [main, *reports, *busy]
-    elif shared < interval < TIMER_SECONDS:  # its wait then overlaps the controller's
+    inputs, merges = _watched(origin, _CONTROLLER_INPUTS, None), []
+    if has_controller:
+        merges.append(replace(inputs, is_awaited=True))
+        if _awaits_reports(newest):
+            busy.append(_watched(mailbox, (mailbox_ref("report", "*"),), None))
+    if shared < interval < TIMER_SECONDS:  # the node's wait then overlaps the controller's
         quick = QuickPolls(count=(interval + _DEPLOY_SECONDS) // shared, gap=shared)
-        main = replace(_watched(origin, _CONTROLLER_INPUTS, None), quick_polls=quick)
-        idle, busy = [main, *idle], [main, *busy]
+        merges.append(replace(inputs, quick_polls=quick))
     watch = Watch(
         work=work,
         since=min(last.since, now) if last is not None and last.work == work else now,
         # Everybody waits for these two, and a mesh has only one of each.
         shortest=1 if has_controller or vault_refs is not None else shared,
         interval=interval,
-        idle=tuple(idle),
-        busy=tuple(busy),
+        # Merges come first, because the node's own poll then sees what a woken controller has published.
+        idle=(*merges, *idle),
+        busy=(*merges, *busy),
     )
     if watch != last:
         save_shortcut(installed.root / WATCH_FILE, watch)

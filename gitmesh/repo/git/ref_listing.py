@@ -29,7 +29,8 @@ def listing_arguments(url: str, patterns: Sequence[str]) -> list[str]:
 
 def traced_refs(trace: str, patterns: Sequence[str]) -> dict[str, str] | None:
     """Return the commits of the refs that match `patterns`, or None if `trace` shows no listing."""
-    if not re.search(END_OF_LIST, trace, re.MULTILINE):
+    after_capabilities = trace.rpartition("command=ls-refs")[2]
+    if not re.search(END_OF_LIST, after_capabilities, re.MULTILINE):
         return None
     listed = {found[3]: found[2] for line in trace.splitlines() if (found := re.match(LISTED_REF, line))}
     return {ref: at for ref, at in listed.items() if any(fnmatchcase(ref, each) for each in patterns)}

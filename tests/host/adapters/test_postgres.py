@@ -25,6 +25,7 @@ from gitmesh.host.adapters.base import (
 )
 from gitmesh.host.adapters.postgres import Postgres
 from gitmesh.host.adapters.postgres_session import PostgresSession, verifier
+from gitmesh.host.providers.login_checks import NoCheckError, authenticate
 from gitmesh.trust.secret import Secret
 from tests.host.adapter_benches import (
     PASSWORDS,
@@ -188,8 +189,19 @@ def test_no_consumer_is_given_a_role_that_is_not_its_own(real: PostgresBench) ->
         session.run(f"DROP ROLE {foreign.as_}_a")
     with pytest.raises(RejectedError, match="already exists and belongs to postgres"):
         real.adapter.ensure(real.backend, foreign, credential(foreign))
+    # The login exists by now, and anybody may connect. That must not let a new service start.
+    with pytest.raises(NoCheckError):
+        sign_in_as_owner(real, foreign)
+    own = consumer()
+    real.adapter.ensure(real.backend, own, credential(own))
+    sign_in_as_owner(real, own)
     with pytest.raises(RejectedError, match="was not dropped"):
         real.adapter.purge(real.backend, foreign)
+
+
+def sign_in_as_owner(real: PostgresBench, app: Consumer) -> None:
+    fields = {"host": real.backend.address, "port": str(real.backend.port), "database": app.as_}
+    authenticate("postgres", fields, credential(app).secret, login_of(app, "a"), as_owner=True)
 
 
 @pytest.mark.real

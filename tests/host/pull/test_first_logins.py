@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import pytest
 
+from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import BackendDownError
 from gitmesh.host.providers import sign_in
 from gitmesh.host.pull import first_logins
 from gitmesh.host.pull.extra_pulls import load_watch, plan_follow_up
+from gitmesh.host.pull.last_applied import last_applied
+from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pipeline import pull
+from gitmesh.trust.shortcuts import save_shortcut
 from tests.vault.helpers import sealed_secret_ids
 from tests.vault.rotation.rotation_mesh import Servers, use_fake_servers
 from tests.world import DATABASE, World
@@ -66,6 +70,16 @@ def test_login_that_has_worked_stays_in_use_while_its_server_is_down(world, monk
     world.pull("athens")
     monkeypatch.setattr(sign_in, "authenticate", is_down)
     assert not world.pull("athens").waiting and has_files(world)
+    with RootDir(world.root("athens")) as root:  # as after a boot
+        assert GITEA in last_applied(LocalNode.read(world.installed("athens"), root, world.now))
+
+
+def test_sign_in_at_one_server_does_not_vouch_for_another(world):
+    for node in ("sparta", "athens"):
+        world.pull(node)
+    save_shortcut(world.root("athens") / sign_in.TESTED_FIELDS, {DATABASE: "another server's fields"})
+    with use_fake_servers(Servers()):  # none of which is running
+        assert [each.requirement for each in world.pull("athens").waiting] == [DATABASE]
 
 
 def test_provider_on_the_same_node_gets_no_sign_in_before_it_has_set_the_login(world, monkeypatch):

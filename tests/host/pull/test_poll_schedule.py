@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.rotation import Phase
+from gitmesh.deploy import publish
 from gitmesh.deploy.poll import poll_origin
 from gitmesh.host.node.home import CONTROLLER_CACHE
 from gitmesh.host.pull import pipeline
@@ -340,3 +341,19 @@ def test_interval_is_bounded_and_changes_no_service(mesh):
     assert mesh.run(2 * INTERVAL, lambda: load_watch(world.root("athens")).interval == 20)
     assert before and before == {path: path.stat().st_ctime_ns for path in applied.rglob("*")}
     assert len(mesh.results["athens"].new) == 1  # the accepted deploy
+
+
+def test_controller_reads_origin_once_and_leaves_a_users_deploy_branch_alone(mesh, monkeypatch):
+    world, cache, fetches = mesh.world, mesh.world.root("delphi") / CONTROLLER_CACHE, []
+    monkeypatch.setattr(
+        publish, "fetch", lambda *words, **more: fetches.append(words) or transport.fetch(*words, **more)
+    )
+    world.deploy(cache=cache)
+    assert len(fetches) == 1
+    world.edit("mesh.yaml", ["deploy"], {"branch": "live"})
+    world.commit_push()
+    world.pass_time(86_400)  # the renewal leaves the old branch behind
+    assert world.deploy(cache=cache).refusals == ()
+    git(world.bare, "update-ref", "refs/heads/deploy", "main")
+    world.deploy(cache=cache)
+    assert git(cache, "rev-parse", "deploy") != git(world.bare, "rev-parse", "deploy")
