@@ -165,6 +165,8 @@ class MergeObserver:
         """`rest` is the success of the services in which the change is not replaced."""
         entries = self._past_entries(change, scope)
         result = judge_replaced(entries, edits, self._status(frozenset()) if entries else None, scope.copies)
+        if result.state is ChangeState.DONE and len(entries) < len(scope.services):
+            result = judge_replaced((), edits)  # the outcomes cover only some of its services
         if rest is None or result.state is not ChangeState.SUPERSEDED:
             return result
         confirmed = join_with_and(rest.scope.services)

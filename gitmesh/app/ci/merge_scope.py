@@ -56,11 +56,14 @@ def find_scope(cache: Path, change: MergedChange, history: ServiceHistory) -> Me
 
     entries = history.entries(lambda _: True, after=approval.seq - 1)
     events = {each.service: each.event for each in entries if each.approval == approval.seq}
+    before, after = edits.before.mesh, edits.after.mesh
     parts = _under_deployed_leads(own.altered, deployed, events)
+    if parts:  # its success must also hold for a service in which it only undoes an undeployed change
+        undone = (own.altered.keys() - deployed.keys()) & after.assignments.keys()
+        parts |= {id_: own.altered[id_] for id_ in sorted(undone)}
     for id_ in parts:
         if module_of(id_) in own.with_same_hosts:
             parts[id_] -= {RevisionPart.HOSTS}
-    before, after = edits.before.mesh, edits.after.mesh
     assigned = [id_ for id_ in parts if id_ in after.assignments]
     secrets = [id_ for id_ in parts if module_of(id_) in own.with_secrets]
     edited_nodes = {name for name, node in after.nodes.items() if _is_edited(edits, node.at.file)}
