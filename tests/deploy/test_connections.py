@@ -21,25 +21,25 @@ def connections(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
     def run_git(arguments: Sequence[str], url: str, *more: Any) -> subprocess.CompletedProcess[str]:
         if url:
-            seen.append(arguments[0])
+            seen.append("list" if "^refs/*" in arguments else arguments[0])
         return run.run_git(arguments, url, *more)
 
     monkeypatch.setattr(transport, "run_git", run_git)
     return seen
 
 
-def test_a_renewal_does_not_fetch_what_it_pushed_itself(world: World, connections: list[str]) -> None:
+def test_a_renewal_reads_main_and_its_deploy_together(world: World, connections: list[str]) -> None:
     for _ in range(2):
         connections.clear()
         assert world.deploy(world.pass_time(DAY)).pushed
-    assert connections == ["fetch", "ls-remote", "fetch", "push"], "main, the deploy refs, and the reports"
+    assert connections == ["fetch", "fetch", "push"], "main with the deploy refs, and the reports"
 
 
 def test_the_vault_fetches_only_what_changed(world: World, connections: list[str]) -> None:
     for _ in range(3):
         connections.clear()
         world.pull("delphi", world.pass_time(3601))
-    assert [each for each in connections if each != "push"] == ["fetch", "ls-remote"]
+    assert [each for each in connections if each != "push"] == ["fetch", "list"]
 
 
 def test_deploy_obeys_a_limit_on_refs_per_push_and_resumes(world):

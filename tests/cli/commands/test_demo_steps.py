@@ -110,7 +110,7 @@ def recorded(monkeypatch: pytest.MonkeyPatch) -> Iterator[RecordedDemo]:
 
 @pytest.mark.smoke
 @pytest.mark.real
-@pytest.mark.rule("B10", "B11", "C2", "D2", "E1", "S53", "C10", "G10")
+@pytest.mark.rule("B10", "C2", "D2", "E1", "S53", "C10", "G10")
 def test_demo_runs_from_refusals_to_a_working_login(
     recorded: RecordedDemo, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -125,7 +125,7 @@ def test_demo_runs_from_refusals_to_a_working_login(
         output = capsys.readouterr().out
         assert re.findall(r"refused\[(\S+)\]", output) == ["no-provider", "value-missing"]
         first_pull = next(each for each in recorded.pulls if each["node"] == "athens")
-        assert {each["assignment"] for each in first_pull["waiting"]} == {GUESTBOOK}
+        assert not first_pull["waiting"], "its login works before the vault has heard of that"
         assert visitor.read_entries(visitor.login()) == [
             [1, "guestbook_athens_a", "Hello"],
             [2, "guestbook_athens_b", "Hello again"],
