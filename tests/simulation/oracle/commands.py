@@ -161,7 +161,9 @@ def _unfounded_failure(ledger: Ledger, ending: Ending) -> Iterator[Falsehood]:
         return
     if commit and may_have_caused_failure(ledger, commit, message):
         return
-    if commit and wait.get("verdict") == "superseded":
+    # `add` reports the end of its wait as an error, which has no verdict.
+    is_replaced = wait.get("verdict") == "superseded" if wait else "main now has another" in message
+    if commit and is_replaced:
         yield from why_not_superseded(ledger, commit)
         return
     if wait.get("verdict") == "superseded":
