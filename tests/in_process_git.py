@@ -18,6 +18,7 @@ import pygit2
 import pytest
 
 from gitmesh.repo.git import transport
+from gitmesh.repo.git.ref_listing import is_listing
 from gitmesh.repo.git.run import run_git
 
 
@@ -27,7 +28,7 @@ def in_process_git() -> Iterator[None]:
     lock = threading.Lock()  # like git, a push must compare and update a ref in one step
 
     def run(arguments: Sequence[str], url: str, repo: Path | None, *more) -> subprocess.CompletedProcess[str]:
-        play, output = _listing if "^refs/*" in arguments else _HANDLERS.get(arguments[0]), None
+        play, output = _listing if is_listing(arguments) else _HANDLERS.get(arguments[0]), None
         if play is not None and url.startswith("file://"):
             end = arguments.index("--")
             with lock, suppress(pygit2.GitError, KeyError, OSError):

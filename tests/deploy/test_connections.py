@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from gitmesh.repo.git import run, transport
+from gitmesh.repo.git.ref_listing import is_listing
 from tests.world import DAY, World
 
 pytestmark = pytest.mark.integration
@@ -21,7 +22,7 @@ def connections(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
     def run_git(arguments: Sequence[str], url: str, *more: Any) -> subprocess.CompletedProcess[str]:
         if url:
-            seen.append("list" if "^refs/*" in arguments else arguments[0])
+            seen.append("list" if is_listing(arguments) else arguments[0])
         return run.run_git(arguments, url, *more)
 
     monkeypatch.setattr(transport, "run_git", run_git)

@@ -15,7 +15,7 @@ from msgspec import Struct
 from gitmesh.core.model.controller_job import CONTROLLER_POLL, CONTROLLER_TIMERS, CONTROLLER_UNITS
 from gitmesh.host.node.home import CACHE, CONTROLLER_CACHE, HOME, SERVICE
 from gitmesh.host.pull.glance import GLANCE_FILE
-from gitmesh.repo.git.ref_listing import END_OF_LIST, LISTED_REF, TRACE_VARIABLES, listing_arguments
+from gitmesh.repo.git.ref_listing import END_OF_LIST, LISTED_REF, listing_arguments
 from gitmesh.repo.git.run import Access, ResourceLimits, git_invocation
 
 FOLDER = "run/gitmesh/polls"
@@ -149,8 +149,7 @@ def _list_commands(
     access = Access(ssh, None if credentials is None else Path(credentials))
     arguments = listing_arguments(url, patterns)
     command, environment = git_invocation(arguments, url, root / CACHE, ResourceLimits(), access)
-    # These are not arguments, because a proxy's URL may hold a password.
-    for name, value in (environment | TRACE_VARIABLES).items():
+    for name, value in environment.items():  # not as arguments, because a proxy's URL may hold a password
         if name.isascii() and name.isidentifier():
             yield f"    export {name}={shlex.quote(value)}"
     yield f"    trace=$(timeout {_TIMEOUT_SECONDS} {shlex.join(command)} 2>&1) || exit"

@@ -17,14 +17,19 @@ RECEIVED = "^packet: +(fetch|git)< "
 LISTED_REF = RECEIVED + r"([0-9a-f]{40}) (refs/[^ \\^]+)( .*|\\0.*)?$"
 """A received ref with its commit. Attributes or the capabilities of protocol 0 may follow it."""
 END_OF_LIST = RECEIVED + "0000$"
+_EXCLUDE_ALL = "^refs/*"
 
 
 def listing_arguments(url: str, patterns: Sequence[str]) -> list[str]:
-    """Return git's arguments to list the refs that start like `patterns`, with `TRACE_VARIABLES` set."""
+    """Return git's arguments to list the refs that start like `patterns`."""
     prefixes = sorted({each.partition("*")[0] for each in patterns})
     options = ["--no-tags", "--no-prune", "--no-write-fetch-head", "--no-auto-maintenance"]
     refspecs = [f"{each}*:{each}*" for each in prefixes]
-    return ["fetch", *options, "--no-recurse-submodules", "--", url, *refspecs, "^refs/*"]
+    return ["fetch", *options, "--no-recurse-submodules", "--", url, *refspecs, _EXCLUDE_ALL]
+
+
+def is_listing(arguments: Sequence[str]) -> bool:
+    return _EXCLUDE_ALL in arguments
 
 
 def traced_refs(trace: str, patterns: Sequence[str]) -> dict[str, str] | None:

@@ -20,6 +20,8 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
+from gitmesh.repo.git.ref_listing import TRACE_VARIABLES, is_listing
+
 OWN_CONFIG = "gitmesh.config"
 """The file that replaces the user's git configuration in a repository created by `init_bare`."""
 SHA256_UNSUPPORTED = "the repository uses SHA-256 object names, which gitmesh does not support"
@@ -200,24 +202,14 @@ def query_git(
 
 
 def run_git(
-    arguments: Sequence[str],
-    url: str,
-    repo: Path | None,
-    limits: ResourceLimits,
-    access: Access,
-    trace: Mapping[str, str] | None = None,
+    arguments: Sequence[str], url: str, repo: Path | None, limits: ResourceLimits, access: Access
 ) -> subprocess.CompletedProcess[str]:
-    """Run git under resource limits. A timeout or Ctrl-C kills its whole process group.
-
-    `trace` has the variables of a listing, which shares `repo` with other processes and leaves nothing in it.
-    """
+    """Run git under resource limits. A timeout or Ctrl-C kills its whole process group."""
     command, env = git_invocation(arguments, url, repo, limits, access)
     try:
-        return run_detached(
-            command, {**env, **(trace or {})}, limits.seconds + _user_connect_seconds(url, access)
-        )
+        return run_detached(command, env, limits.seconds + _user_connect_seconds(url, access))
     except BaseException:
-        if repo and not trace:
+        if repo and not is_listing(arguments):  # a listing leaves nothing, and shares `repo` with others
             remove_git_leftovers(repo)
         raise
 
@@ -231,7 +223,7 @@ def git_invocation(
     prefix = _ulimit_prefix(limits, is_soft=access.runs_user_programs(url))
     command = [*prefix, "git", *scope, *_config_arguments(url, access), *arguments]
     config = str(own.absolute()) if own and own.is_file() else os.devnull
-    env = environment(config)
+    env = environment(config) | (TRACE_VARIABLES if is_listing(arguments) else {})
     if url.startswith(("https://", "http://")):
         env |= _network_settings(config)
     return command, env

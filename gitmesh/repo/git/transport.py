@@ -25,7 +25,7 @@ from gitmesh.repo.git.error_messages import (
     push_failure,
 )
 from gitmesh.repo.git.ref_files import loose_refs
-from gitmesh.repo.git.ref_listing import TRACE_VARIABLES, listing_arguments, traced_refs, without_trace
+from gitmesh.repo.git.ref_listing import listing_arguments, traced_refs, without_trace
 from gitmesh.repo.git.run import (
     AS_RECEIVER,
     OWN_CONFIG,
@@ -300,7 +300,7 @@ def _list_by_prefix(
     """Return the remote's matching refs, or None if `cache` is unusable or git's trace is unreadable."""
     if not (cache / "HEAD").exists():
         return None
-    done = run_git(listing_arguments(url, patterns), url, cache, limits, access, TRACE_VARIABLES)
+    done = run_git(listing_arguments(url, patterns), url, cache, limits, access)
     if not done.returncode:
         return traced_refs(done.stderr, patterns)
     error = classify_git_error(without_trace(done.stderr), url, cache)

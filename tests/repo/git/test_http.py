@@ -12,6 +12,8 @@ from msgspec.structs import replace
 
 from gitmesh.host.node.installation import CREDENTIALS, Installation
 from gitmesh.repo.git.objects import write_commit
+from gitmesh.repo.git.ref_listing import listing_arguments, traced_refs
+from gitmesh.repo.git.run import ResourceLimits, run_git
 from gitmesh.repo.git.transport import Access, RemoteError, Update, fetch, init_bare, push, remote_refs
 from gitmesh.trust.keys import InvalidKeyError
 from tests.repo.http_server import serve
@@ -48,6 +50,8 @@ def test_node_authenticates_with_stored_credentials(node: Installation, tmp_path
     commit = write_commit(own, {"report.json": b"{}"}, [], message="x", when=1, author="athens")
     push(own, node.mailbox, [Update(REF, commit)], access=access)
     assert remote_refs(node.origin, access=access) == fetch(own, node.origin, [REF], access=access)
+    listing = run_git(listing_arguments(node.origin, [REF]), node.origin, own, ResourceLimits(), access)
+    assert traced_refs(listing.stderr, [REF]) == {REF: commit} and "GMCANARY" not in listing.stderr
     for wrong in (Access(plain_http=True), replace(access, credentials=tmp_path / "nothing")):
         with pytest.raises(RemoteError) as caught:
             fetch(own, node.origin, [REF], access=wrong)

@@ -198,7 +198,7 @@ def test_listing_by_prefix_equals_the_full_listing(served: Path, tmp_path: Path,
     if state == "damaged":
         (cache / "HEAD").write_text("damaged")
     if state == "silent":
-        monkeypatch.setattr("gitmesh.repo.git.transport.TRACE_VARIABLES", {})
+        monkeypatch.setattr("gitmesh.repo.git.run.TRACE_VARIABLES", {})
     before = sorted(cache.rglob("*"))
     assert remote_refs(str(served), patterns, cache=cache) == remote_refs(str(served), patterns) != {}
     assert sorted(cache.rglob("*")) == before
