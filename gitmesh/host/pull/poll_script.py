@@ -33,6 +33,16 @@ _FILES = {
 
 _FUNCTIONS = f"""\
 cd /
+# Prints the refs in the trace $1 that grep's options select, on one line.
+select_refs() {{
+    trace=$1
+    shift
+    printf '%s\\n' "$trace" | grep -Eq '{END_OF_LIST}' || return
+    printf '%s\\n' "$trace" | sed -En 's,{LISTED_REF},\\2\\t\\3,p' | sort -uk 2 | grep "$@" | paste -sd ,
+}}
+is_seen() {{
+    test -e "$1" && IFS= read -r seen < "$1" && test "$refs" = "$seen"
+}}
 pull() {{
     test -z "$pulled" || return
     pulled=1
@@ -47,7 +57,7 @@ pull_news() {{
 wake_controller() {{
     systemctl --quiet is-active '{CONTROLLER_TIMERS}' || return
     systemctl is-active '{CONTROLLER_UNITS}' | grep -qx activating && return
-    printf %s "$refs" > "$1"
+    echo "$refs" > "$1"
     rm -f "$controller_poll"  # or `deploy --if-changed` would overlook new reports
     timeout {_CONTROLLER_WAIT_SECONDS} systemctl start --all ${{2:+"$2"}} '{CONTROLLER_UNITS}' &
     # The controller posts to the forge after it has published, and the vault must not wait for that.
@@ -55,7 +65,7 @@ wake_controller() {{
     test -n "$2" || forget  # it may have published
 }}
 expect_deploy() {{
-    printf %s "$refs" > "$1"
+    echo "$refs" > "$1"
     echo "$2 $3" > "$quick_polls"
 }}
 # Sleeps for $1 seconds, but polls in between while a deploy is expected.
@@ -145,36 +155,36 @@ def _step_commands(steps: Sequence[PollStep], *, has_controller: bool) -> Iterat
 def _list_commands(
     root: Path, url: str, ssh: tuple[str, ...], credentials: str | None, patterns: Sequence[str]
 ) -> Iterator[str]:
-    """Yield the commands that print a commit, a tab and a ref on each line. They only read the cache."""
+    """Yield the commands that print git's trace of a listing. They only read the cache."""
     access = Access(ssh, None if credentials is None else Path(credentials))
     arguments = listing_arguments(url, patterns)
     command, environment = git_invocation(arguments, url, root / CACHE, ResourceLimits(), access)
     for name, value in environment.items():  # not as arguments, because a proxy's URL may hold a password
         if name.isascii() and name.isidentifier():
             yield f"    export {name}={shlex.quote(value)}"
-    yield f"    trace=$(timeout {_TIMEOUT_SECONDS} {shlex.join(command)} 2>&1) || exit"
-    yield f"""    printf '%s\\n' "$trace" | grep -Eq {shlex.quote(END_OF_LIST)} || exit"""
-    as_line = shlex.quote(f"s,{LISTED_REF},\\2\\t\\3,p")
-    yield f"""    printf '%s\\n' "$trace" | sed -En {as_line} | sort -uk 2"""
+    yield f"    exec timeout {_TIMEOUT_SECONDS} {shlex.join(command)} 2>&1"
 
 
 def _compare_commands(root: Path, number: int, refs: WatchedRefs, remote: int) -> Iterator[str]:
+    """Yield the commands that act on a change. They start no process for an unchanged listing."""
     if not (refs.is_awaited or refs.quick_polls):  # only merges are more urgent than the node's own pull
         yield '    test -z "$pulled" || return'
     selection = shlex.join(word for each in refs.patterns for word in ("-e", _line_pattern(each)))
-    stored = f"listing_{remote}"
-    yield f'    test "${{{stored}+set}}" || {stored}=$(list_{remote}) || {{ failed=1; return; }}'
-    yield f"""    refs=$(printf '%s\\n' "${stored}" | grep {selection})"""
+    listing, parsed, selected = f"listing_{remote}", f"parsed_{number}", f"refs_{number}"
+    yield f'    test "${{{listing}+set}}" || {listing}=$(list_{remote}) || {{ failed=1; return; }}'
+    parse = f'{selected}=$(select_refs "${listing}" {selection})'
+    yield f'    test "${listing}" = "${{{parsed}-none}}" || {parse} || {{ failed=1; return; }}'
+    yield f"    {parsed}=${listing} refs=${selected}"
     if refs.commits is not None:
-        listing = "\n".join(f"{commit}\t{ref}" for ref, commit in sorted(refs.commits.items()))
-        yield f'    test "$refs" = {shlex.quote(listing)} || pull_news'
+        expected = ",".join(f"{commit}\t{ref}" for ref, commit in sorted(refs.commits.items()))
+        yield f'    test "$refs" = {shlex.quote(expected)} || pull_news'
         return
     seen = shlex.quote(str(root / FOLDER / f"controller-{number}"))
     if refs.quick_polls is not None:
         action = f"expect_deploy {seen} {refs.quick_polls.count} {refs.quick_polls.gap}"
     else:
         action = f"wake_controller {seen}{'' if refs.is_awaited else ' --no-block'}"
-    yield f'    test "$refs" = "$(cat {seen} 2> /dev/null)" || {action}'
+    yield f"    is_seen {seen} || {action}"
 
 
 def _line_pattern(ref_pattern: str) -> str:

@@ -31,7 +31,7 @@ def test_known_secret_is_masked_in_any_json_spelling(escapes):
     expected = json.dumps({"msg": f"refused {MASK}"})
     assert redact_lines([line], [Secret(PASSWORD)]) == (expected,)
     values = Values({"a@b.c": SecretValue("a", 1, Secret(PASSWORD))})
-    assert without_secrets(line, SimpleNamespace(values=values, applying={})) == expected
+    assert without_secrets(line, SimpleNamespace(values=values, applying={}, untried={})) == expected
 
 
 def test_escapes_stay_unless_they_hide_a_secret():
