@@ -49,7 +49,8 @@ def update_watch(node: LocalNode, newest: OpenedBundle, fetched: FetchedDocument
     if has_controller:
         merges.append(replace(inputs, is_awaited=True))
         if _awaits_reports(newest):
-            busy.append(_watched(mailbox, (mailbox_ref("report", "*"),), None))
+            # Only the vault's refs show the end of a rotation.
+            busy.append(_watched(mailbox, (mailbox_ref("report", "*"), f"{SEALED}*"), None))
     if shared < interval < TIMER_SECONDS:  # the node's wait then overlaps the controller's
         quick = QuickPolls(count=(interval + _DEPLOY_SECONDS) // shared, gap=shared)
         merges.append(replace(inputs, quick_polls=quick))

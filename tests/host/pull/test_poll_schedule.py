@@ -179,6 +179,9 @@ def test_new_service_with_a_database_on_another_node_waits_for_no_timer(mesh):
 def test_rotation_waits_for_no_timer(mesh):
     rotate(mesh.world)
     assert mesh.run(3 * INTERVAL, lambda: rotation(mesh.world) == (2, Phase.CURRENT))
+    mesh.run(3)
+    git(mesh.world.bare, "update-ref", "refs/gitmesh/sealed/athens", "main")
+    assert mesh.started_by_poll("delphi") == {"controller"}, "it tells the forge what the vault has done"
 
 
 def test_replicated_release_waits_for_no_timer(tmp_path):
