@@ -84,15 +84,16 @@ class MeshBenchmark:
 
     def measure_merge(self, case: str, phase: float) -> None:
         self.version += 1
-        run = None
+        run: TimedMerge | None = None
         with self._step(f"merging {case}"):
             run = time_merge(self.mesh, CASES[case](self.mesh, self.version), phase)
-        figures = {case: run and run.seconds, f"{case}, live": run and run.live_seconds}
+        served, live = (None, None) if run is None else (run.seconds, run.live_seconds)
+        figures = {case: served, f"{case}, live": live}
         for name, seconds in figures.items():
             self.results.seconds.setdefault(name, []).append(seconds)
             self.results.has_errors |= not seconds
             self._say(f"{name} at phase {phase:.2f}: {f'{seconds:.1f} s' if seconds else 'failed'}")
-        if run and self.options.timeline:
+        if run is not None and self.options.timeline:
             with self._step("timeline"):
                 self._write_timeline(case, run)
         with self._step("settling"):

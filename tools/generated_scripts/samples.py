@@ -22,7 +22,7 @@ from gitmesh.core.model.mesh import SourceDatabase
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.host.node.enrolment import START_PULL
-from gitmesh.host.pull.poll_script import WatchedRefs
+from gitmesh.host.pull.poll_script import QuickPolls, WatchedRefs
 from gitmesh.host.runtimes.podman_secrets import PodmanSecret
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
@@ -55,7 +55,9 @@ GENERATORS = {
         "_in_container(server, _PROGRAMS['mariadb'].stamp, **words)",
         "_stop(source, ['forge-server-1'])",
     ),
-    "host/pull/poll_script.py": ("poll_script(Path('/'), [PollStep(10), PollStep(20, True)], watched)",),
+    "host/pull/poll_script.py": (
+        "poll_script(Path('/'), [PollStep(5), PollStep(10), PollStep(20, True)], watched)",
+    ),
     "host/runtimes/dual_stack.py": ("f'cat <<END\\n{GUARD_CHAINS}END'",),
     "host/runtimes/guard/script.py": ("guard_script(declaration)",),
     "host/runtimes/operator_exec.py": (
@@ -223,7 +225,10 @@ def _values_by_module() -> dict[str, dict[str, object]]:
         "host/data/drivers/mariadb.py": {"blocks": 2**20, "server": _SERVER},
         "host/pull/poll_script.py": {
             "watched": [
-                WatchedRefs(_FIRST.origin, ("ssh",), None, ("refs/heads/main",)),
+                WatchedRefs(_FIRST.origin, ("ssh",), None, ("refs/heads/main",), is_awaited=True),
+                WatchedRefs(
+                    _FIRST.origin, ("ssh",), None, ("refs/heads/main",), quick_polls=QuickPolls(9, 1)
+                ),
                 WatchedRefs(
                     _FIRST.origin, ("ssh",), None, ("refs/heads/*",), {"refs/heads/deploy": "7f" * 20}
                 ),

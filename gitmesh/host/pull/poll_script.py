@@ -72,7 +72,7 @@ expect_deploy() {{
 pause() {{
     left=$1
     while test -s "$quick_polls" && read -r count gap < "$quick_polls" && test "$left" -gt "$gap"; do
-        test "$count" -gt 1 && echo "$((count - 1)) $gap" > "$quick_polls" || rm "$quick_polls"
+        if test "$count" -gt 1; then echo "$((count - 1)) $gap"; fi > "$quick_polls"
         sleep "$gap"
         left=$((left - gap))
         poll
@@ -84,6 +84,10 @@ poll() {{
     forget
     compare
     : > "$last_poll"
+}}
+# Merges must not wait for a pull that outlasts the steps.
+poll_while_pulling() {{
+    while systemctl is-active {SERVICE} | grep -qx activating; do pulled=1; sleep "$1"; poll; done
 }}
 """
 
@@ -147,9 +151,8 @@ def _step_commands(steps: Sequence[PollStep], *, has_controller: bool) -> Iterat
         yield f"pause {step.at - elapsed}; {'pull' if step.is_pull else 'poll'}"
         elapsed = step.at
     polls = [each.at for each in steps if not each.is_pull]
-    if has_controller and len(polls) > 1:  # merges must not wait for a pull that outlasts the steps
-        is_pulling = f"systemctl is-active {SERVICE} | grep -qx activating"
-        yield f"while {is_pulling}; do pulled=1; sleep {polls[-1] - polls[-2]}; poll; done"
+    if has_controller and len(polls) > 1:
+        yield f"poll_while_pulling {polls[-1] - polls[-2]}"
 
 
 def _list_commands(
