@@ -188,10 +188,12 @@ def contract_providers(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
 
 
 def _provider_ids(mesh: Mesh, contract: str) -> Iterable[str]:
+    from gitmesh.core.model.http_service import provision_of
+
     return (
         each.id
         for each in mesh.assignments.values()
-        if each.module in mesh.modules and contract in mesh.modules[each.module].provides
+        if each.module in mesh.modules and provision_of(mesh, each, contract)
     )
 
 

@@ -10,16 +10,17 @@ import click
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.app.add.image_request import DATABASES, NONE, BackingService, ImageOptions
+from gitmesh.app.add.image_request import DATABASES, NONE, SERVICE, BackingService, ImageOptions
 from gitmesh.app.errors import UsageError
 from gitmesh.cli.options import Command
 
 
 class _BackingChoice(click.Choice):  # type: ignore[type-arg]  # Click 8.1 has no type argument
-    """A backing service. A database may be followed by `/NAME`."""
+    """A backing service. A database may be followed by `/NAME`, and `service` must be."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        return value if value.partition("/")[0] in DATABASES else super().convert(value, param, ctx)
+        kind = value.partition("/")[0]
+        return value if kind in (*DATABASES, SERVICE) else super().convert(value, param, ctx)
 
 
 _OPTIONS = (
@@ -27,9 +28,10 @@ _OPTIONS = (
         "--with",
         "backing",
         multiple=True,
-        type=_BackingChoice([each.value for each in BackingService]),
+        type=_BackingChoice([*(each.value for each in BackingService), f"{SERVICE}/NAME"]),
         help="Connect an image to this service, through variables such as DATABASE_URL. "
-        "postgres/NAME adds another database, in NAME_DATABASE_URL.",
+        "postgres/NAME adds another database, in NAME_DATABASE_URL. "
+        "service/NAME passes the address of another service, in NAME_URL.",
     ),
     click.option(
         "--map",
@@ -81,11 +83,12 @@ def image_options(command: Command) -> Command:
 
 def pop_image_options(options: dict[str, Any]) -> ImageOptions:
     """Remove the options of `image_options` from a command's keyword arguments, and return them."""
-    given = {name: options.pop(name) for name in ImageOptions.__struct_fields__ if name != "databases"}
-    services = [each.partition("/") for each in given["backing"]]
-    given["backing"] = tuple(dict.fromkeys(BackingService(kind) for kind, _, _ in services))
-    given["databases"] = tuple(name for _, slash, name in services if slash)
-    return ImageOptions(**given)
+    given = {name: options.pop(name) for name in ImageOptions.__struct_fields__ if name in options}
+    parts = [each.partition("/") for each in given["backing"]]
+    given["backing"] = tuple(dict.fromkeys(BackingService(kind) for kind, _, _ in parts if kind != SERVICE))
+    given["databases"] = tuple(name for kind, slash, name in parts if slash and kind != SERVICE)
+    given["services"] = tuple(name for kind, _, name in parts if kind == SERVICE)
+    return ImageOptions(**given, has_route="web" not in options["without"])
 
 
 class TerminalImagePrompter(Struct, frozen=True):

@@ -29,6 +29,21 @@ module: gate
 requires: {http: {host: port}}
 provides: {forward-auth: {serves: {address: '${http:address}'}}}
 """
+API = f"""\
+module: api
+containers:
+  web: {{image: 'docker.io/library/api:1@sha256:{"0" * 64}', http: 80/up, update: start-first}}
+""".encode()
+CALLER = API.replace(b"module: api", b"module: caller\nrequires: {api: {module: http-service}}").replace(
+    b"http: 80/up, update: start-first", b"env: {API: '${api:url}'}"
+)
+SERVICE_CALLS = {
+    "modules/api/module.yaml": API,
+    "modules/caller/module.yaml": CALLER,
+    "assignments/n3/api.yaml": {"place": {}, "values": {"web.name": "api.example.org"}},
+    "assignments/n7/caller.yaml": {"uses": []},
+}
+"""Older formats refuse these files, so `initial_mesh` lacks them."""
 SERVERS = {
     "postgres@n0": "the-base",
     "second@n1": "the-base",
@@ -102,6 +117,8 @@ def edit(random: Random, files: Documents, deployed: Resolution) -> str:
     server = "assignments/{1}/{0}.yaml".format(*random.choice(list(SERVERS)).split("@"))
     module = f"modules/{random.choice(['app', 'mail', 'second', 'lender'])}/module.yaml"
 
+    api = files.get("assignments/n3/api.yaml", {"place": {}, "values": {}})
+
     def remove_node() -> Documents:
         own = [each for each in files if f"/{name}/" in each or each == f"nodes/{name}.yaml"]
         return {each: files.pop(each) for each in own}
@@ -126,6 +143,11 @@ def edit(random: Random, files: Documents, deployed: Resolution) -> str:
         "sign-in port": lambda: files["assignments/n1/gate.yaml"]["place"].update(http=30000 + number),
         "certificate": lambda: toggle(app["values"], "web.certificate", "relay"),
         "connects": lambda: toggle(app, "connects", [random.choice(["app", "second", f"node:{name}:22"])]),
+        "called port": lambda: api["place"].update(http=32000 + number),
+        "called name": lambda: api["values"].update({"web.name": f"api{number}.example.org"}),
+        "called guard": lambda: toggle(api["values"], "web.allow", ["10.0.0.0/8"]),
+        "called replica": lambda: toggle(api, "replicas", [name]),
+        "caller": lambda: toggle(files, f"assignments/{name}/caller.yaml", {"uses": []}),
         "label": lambda: toggle(node, "labels", ["big"]),
         "assign": lambda: files.setdefault(target, app_file(random)),
         "unassign": lambda: files.pop(path) if "/n4/" not in path else None,
@@ -164,7 +186,7 @@ def confirm_some(random: Random, record: Record) -> Record:
 def edit_sequence(seed: int, length: int = 30) -> Iterator[tuple[str, dict[str, bytes], Resolution]]:
     """Yield (edit, files, resolution) for the first commit and for each edit that is not refused."""
     random, cache = Random(seed), Cache()
-    documents, deployed = initial_mesh(random), None
+    documents, deployed = initial_mesh(random) | SERVICE_CALLS, None
     for _ in range(length):
         changed = deepcopy(documents)
         action = edit(random, changed, deployed) if deployed else "first"

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
 
+from gitmesh.app.add.called_services import with_called_services
 from gitmesh.app.add.draft import DraftListener
 from gitmesh.app.add.image_mapping import parse_mappings
 from gitmesh.app.add.image_module import (
@@ -18,7 +19,7 @@ from gitmesh.app.add.image_module import (
     with_mappings,
 )
 from gitmesh.app.add.image_reference import parse_image
-from gitmesh.app.add.image_request import DATABASES, ImageOptions, ImagePrompter, ImageRequest
+from gitmesh.app.add.image_request import DATABASES, SERVICE, ImageOptions, ImagePrompter, ImageRequest
 from gitmesh.app.add.image_revision import ExistingModule
 from gitmesh.app.add.image_settings import ImageSettings, check_options, decide_settings
 from gitmesh.app.edits.assign import assignable_module
@@ -36,6 +37,7 @@ from gitmesh.core.model.image_versions import UNPUSHED_DIGEST, repository, tag_o
 from gitmesh.core.model.mesh import Mesh, Module, Registry
 from gitmesh.images.registry import RegistryError, RemoteImage, inspect, needs_login, why_unavailable
 from gitmesh.images.update import ImageUpdate
+from gitmesh.repo.load.http_shorthand import ROUTE
 
 
 class ImageDraft(Struct, frozen=True):
@@ -94,6 +96,8 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
         given = (
             *(("--with", each) for each in options.backing),
             *(("--with", f"{server}/{each}") for server in servers for each in options.databases),
+            *(("--with", f"{SERVICE}/{each}") for each in options.services),
+            ("--without", None if options.has_route else ROUTE),
             *(("--map", each) for each in options.mappings),
             *(("--volume", each) for each in options.volumes),
             ("--port", options.port),
@@ -155,7 +159,7 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
         return seen
 
     def _settings(self, image: str, seen: RemoteImage, prompter: ImagePrompter | None) -> ImageSettings:
-        options = self.request.options
+        options = with_called_services(self.head.mesh, self.request.options)
         settings = decide_settings(image, seen, options, prompter)
         unmapped = module_document(self.source, image, settings, key_gate(self.head))
         return with_mappings(settings, parse_mappings(options.mappings), self.head, unmapped)

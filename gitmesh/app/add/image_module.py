@@ -24,6 +24,7 @@ from gitmesh.core.model.declaration import START_FIRST
 from gitmesh.core.model.exclusive_database import EXCLUSIVE
 from gitmesh.core.model.format_keys import KeyGate, KeyScope
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_4, can_read
+from gitmesh.core.model.http_service import HTTP_SERVICE, SERVICE_ASK
 from gitmesh.core.model.mesh import ANYBODY, Json
 from gitmesh.core.model.reference import parse, references
 from gitmesh.core.model.schedule import RELEASE
@@ -94,6 +95,8 @@ _WIRING = {
         files={_RELAY_CERTIFICATE: "${smtp:certificate}"},
     ),
 }
+_OPTIONAL_ROUTE = {"module": "route", "upstream": f"${{{PORT}:address}}", "optional": True}
+_RESERVED_NAMES = {PORT, ROUTE, "consumer", *(name for each in _WIRING.values() for name in each.requires)}
 
 
 def module_document(name: str, image: str, settings: ImageSettings, gate: KeyGate) -> dict[str, Json]:
@@ -126,6 +129,14 @@ def _wirings(settings: ImageSettings) -> list[Wiring]:
             requires = {f"{name}-{_DATABASE}": _WIRING[server].requires[_DATABASE] | {"as": name}}
             url = {f"{name.upper()}_DATABASE_URL": f"${{{name}-{_DATABASE}:url}}"}
             wirings.append(Wiring(requires=requires, secrets=url))
+    taken = {*_RESERVED_NAMES, _REDIS, *settings.directories.values()}
+    for service in settings.services:
+        name = f"{service}-service" if service in taken or service.endswith(f"-{_DATABASE}") else service
+        requirement = {"module": HTTP_SERVICE} | ({} if name == service else {SERVICE_ASK: service})
+        variable = f"{name.upper().replace('-', '_')}_URL"
+        wirings.append(Wiring(requires={name: requirement}, env={variable: f"${{{name}:url}}"}))
+    if settings.port and not settings.has_route:
+        wirings.append(Wiring(requires={ROUTE: _OPTIONAL_ROUTE}))
     return wirings
 
 
@@ -182,7 +193,7 @@ def module_files(checkout: Checkout, document: dict[str, Json]) -> dict[str, byt
 def written_settings(document: Mapping[str, Json], container: str) -> ImageSettings:
     """Return the settings of a valid module. They reproduce it, unless the operator has edited it."""
     containers, jobs = document["containers"], document.get("jobs") or {}
-    application = containers[container]
+    application, requires = containers[container], document.get("requires") or {}
     port, slash, path = str(application.get("http", "")).partition("/")
     health = application["health"] if isinstance(application.get("health"), dict) else {}
     within = re.fullmatch(r"([0-9]+)s", str(health.get("within", "")))
@@ -200,6 +211,12 @@ def written_settings(document: Mapping[str, Json], container: str) -> ImageSetti
         discarded=list(application.get("image-paths", ())),
         backing=[each for each in BackingService if _has_backing(document, each)],
         databases=_further_databases(document),
+        services=[
+            each.get(SERVICE_ASK, name)
+            for name, each in requires.items()
+            if each.get("module") == HTTP_SERVICE
+        ],
+        has_route=not requires.get(ROUTE, {}).get("optional"),
         release=_written_commands(next(releases, {})),
         workers=[_written_commands(each) for each in containers.values() if each.get("like") == container],
     )
@@ -380,8 +397,7 @@ def _name_directories(
     paths: Sequence[str], existing: Mapping[str, str], others: Iterable[str]
 ) -> dict[str, str]:
     """Map each path to a requirement name, and keep the `existing` names. A single directory is `data`."""
-    taken = {PORT, ROUTE, "consumer", *(name for each in _WIRING.values() for name in each.requires)}
-    taken.update(existing.values(), others)
+    taken = {*_RESERVED_NAMES, *existing.values(), *others}
     names = dict(existing)
     for path in (each for each in paths if each not in existing):
         name = stem = to_module_name(PurePosixPath(path).name) if paths[1:] else "data"

@@ -27,6 +27,8 @@ class BackingService(StrEnum):
 
 
 DATABASES = (BackingService.POSTGRES, BackingService.MARIADB)
+SERVICE = "service"
+"""What `--with service/NAME` starts with."""
 
 
 class ImageOptions(Struct, frozen=True, kw_only=True):
@@ -42,6 +44,9 @@ class ImageOptions(Struct, frozen=True, kw_only=True):
     backing: Sequence[BackingService] = ()
     databases: Sequence[str] = ()
     """The names of further databases, of the kind that `backing` has."""
+    services: Sequence[str] = ()
+    """The names of the services that the application calls."""
+    has_route: bool = True
     mappings: Sequence[str] = ()
     """`NAME=TEXT` for each variable that reads requirements, or `NAME=none` to remove one."""
     release_command: str | None = None

@@ -9,6 +9,7 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.app.add.called_services import with_called_services
 from gitmesh.app.add.image_mapping import parse_mappings, written_mappings
 from gitmesh.app.add.image_module import (
     command_notes,
@@ -65,6 +66,7 @@ class ExistingModule(Struct, frozen=True, kw_only=True):
         """Return the change that the options need. `seen` is None before the build. Raises UsageError."""
         path, written = self._definition()
         current = written_settings(written, self.container)
+        options = with_called_services(self.checkout.mesh, options, current.services)
         wanted = revise_settings(current, options, seen or RemoteImage(digest=""))
         if seen and (undecided := undecided_volumes(wanted, seen)):
             keep = " ".join(f"--volume {each}" for each in undecided)

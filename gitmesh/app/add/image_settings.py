@@ -61,6 +61,10 @@ class ImageSettings(Struct, frozen=True, kw_only=True):
     backing: Sequence[BackingService]
     databases: Sequence[str] = ()
     """The names of further databases."""
+    services: Sequence[str] = ()
+    """The names of the services that it calls."""
+    has_route: bool = True
+    """Otherwise the route is optional, so that an assignment can still enable it."""
     mapped: Mapping[str, MappedValue] = {}
     """The variables that read requirements, besides or instead of those of the port and of `backing`."""
     release: Mapping[str, Sequence[str]]
@@ -136,6 +140,8 @@ def decide_settings(
         volumes=_choose_volumes(image, options.volumes, facts, seen),
         backing=[each for each in BackingService if each in options.backing],
         databases=list(dict.fromkeys(options.databases)),
+        services=list(dict.fromkeys(options.services)),
+        has_route=options.has_route,
         release=_start_settings(_split_command("--release-command", options.release_command), seen),
         workers=[_start_settings(_split_command("--worker", each), seen) for each in options.workers],
         entrypoint=seen.config.get("Entrypoint") or (),
@@ -159,6 +165,8 @@ def revise_settings(current: ImageSettings, options: ImageOptions, seen: RemoteI
         volumes=_revise_volumes(current, options.volumes),
         backing=backing,
         databases=list(dict.fromkeys((*current.databases, *options.databases))),
+        services=list(dict.fromkeys((*current.services, *options.services))),
+        has_route=current.has_route and options.has_route,
         release=current.release if keeps_release else _start_settings(release, seen),
         workers=_revise_workers(current.workers, options.workers, seen),
         entrypoint=seen.config.get("Entrypoint") or (),

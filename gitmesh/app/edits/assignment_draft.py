@@ -19,6 +19,7 @@ from gitmesh.core.resolve.connection_limits import initial_limit, limit_key
 from gitmesh.core.resolve.grants import HOST_JOB
 from gitmesh.core.resolve.hosted_connections import hosted_share
 from gitmesh.core.resolve.public_names import default_names
+from gitmesh.core.resolve.service_calls import SAME_PREVIEW
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import add, drop, put, put_below_headings, put_in_block
 
@@ -225,6 +226,7 @@ def pin_current_providers(draft: AssignmentDraft, id_: str) -> None:
         if consumer == id_
         and is_pinnable(binding.requirement)
         and not follows_choose(binding.rule)
+        and binding.rule != SAME_PREVIEW
         and name not in binding.consumer.automatic
     }
     if pins:

@@ -61,7 +61,7 @@ class ReleaseOptions(Struct, frozen=True):
         """Return the changes to the module whose image `lines` are released."""
         request = self.request
         if (container := configured_container(lines)) is None:
-            if request.image_options != ImageOptions():
+            if request.image_options != ImageOptions(has_route=request.image_options.has_route):
                 raise UsageError("options such as --with apply to a container, but only jobs are released")
             return {}
         module = ExistingModule(

@@ -19,6 +19,7 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.shipped import shipped_modules
 from gitmesh.core.contract.values import check_value
 from gitmesh.core.model.container_settings import LIMITS, Setting, setting_key
+from gitmesh.core.model.http_service import provision_of
 from gitmesh.core.model.ids import NAME, module_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, Node, ProviderKind, Requirement, Schema
 from gitmesh.core.model.replicas import lead_of
@@ -164,7 +165,7 @@ def require_provider(mesh: Mesh, contract: str, provider: str) -> str:
     available = [
         each.id
         for each in mesh.assignments.values()
-        if each.module in mesh.modules and contract in mesh.modules[each.module].provides
+        if each.module in mesh.modules and provision_of(mesh, each, contract)
     ]
     return select_id(provider, available, f"{contract} provider", refused=mesh.broken)
 

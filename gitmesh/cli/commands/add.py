@@ -113,7 +113,7 @@ def add(
     """
     with report_errors_as(form):
         wanted, image = pop_image_options(options), None
-        is_for_image = module is not None or wanted != ImageOptions()
+        is_for_image = module is not None or wanted != ImageOptions(has_route=wanted.has_route)
         if name is None:
             if (
                 node

@@ -1,4 +1,4 @@
-"""Built-in contracts for host, mesh and operator requirements, and for `secret`.
+"""Built-in contracts for host, mesh and operator requirements, for `secret` and for `http-service`.
 
 See docs/reference/configuration.md for the format.
 """
@@ -7,11 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from gitmesh.core.model.http_service import HTTP_SERVICE, SERVICE_ASK
 from gitmesh.core.model.mesh import (
     Contract,
     ContractCredential,
     ContractParameter,
     Field,
+    FieldName,
     ProviderKind,
     Requirement,
     Schema,
@@ -92,6 +94,17 @@ SECRET_CONTRACT = Contract(
     credential=ContractCredential("value", "vault", "in-place", "none"),
 )
 """The default `secret` contract, used if the mesh has no copy in `contracts/`."""
+
+SERVICE_CONTRACT = Contract(
+    HTTP_SERVICE,
+    {
+        "url": Field({"type": "string", "format": "uri"}),
+        "host": Field({"type": "string", "format": "hostname"}),
+        "port": Field(_PORT),
+        "address": Field(_TEXT, derived=(FieldName("host"), ":", FieldName("port"))),
+    },
+    {SERVICE_ASK: ContractParameter(_TEXT, has_default=True, default="")},
+)
 
 
 def contract_of(requirement: Requirement, contracts: Mapping[str, Contract]) -> Contract | None:

@@ -69,6 +69,7 @@ from gitmesh.core.model.declaration import (
 from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4, V0_5, V0_6, can_read
 from gitmesh.core.model.heartbeat import TIMER_SECONDS
 from gitmesh.core.model.hosted import HOSTED, is_hosted_by
+from gitmesh.core.model.http_service import HTTP_SERVICE, provision_of
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.isolation import Destination
@@ -315,6 +316,9 @@ def _build_assignment_spec(
     connects = set(extra.get(assignment.id, ()))
     if can_read(resolution.formats, V0_4):
         connects |= consumer_destinations(resolution.reader, own_bindings)
+    provisions = module.provides
+    if (assignment.id, HTTP_SERVICE) in clients and (called := provision_of(mesh, assignment, HTTP_SERVICE)):
+        provisions = {**provisions, HTTP_SERVICE: called}
     return AssignmentSpec(
         as_=identity_of(assignment, None),
         directories=_build_directory_specs(
@@ -335,7 +339,7 @@ def _build_assignment_spec(
                 guards,
                 node=node,
             )
-            for contract, provision in module.provides.items()
+            for contract, provision in provisions.items()
         },
         needs=tuple(
             sorted({each.by for each in own_bindings if waits_on_provider(mesh, each)} - {assignment.id})

@@ -9,7 +9,8 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from gitmesh.core.definition.reads import tree_references
-from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.http_service import provision_of
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.isolation import MAX_PORT, Destination
 from gitmesh.core.model.mesh import FieldName, ProviderKind
 from gitmesh.core.model.reference import Text
@@ -46,7 +47,7 @@ def provider_destinations(reader: FieldReader, client: Binding) -> set[Destinati
 
 
 def _serves(reader: FieldReader, binding: Binding) -> Mapping[str, Text]:
-    provision = reader.mesh.modules[module_of(binding.by)].provides.get(binding.contract.name)
+    provision = provision_of(reader.mesh, reader.mesh.assignments[binding.by], binding.contract.name)
     return provision.serves if provision else {}
 
 

@@ -31,6 +31,7 @@ from gitmesh.core.resolve.connections import extra_destinations
 from gitmesh.core.resolve.registries import registry_hosts
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.routes import route_options
+from gitmesh.core.resolve.service_calls import service_calls
 
 Model = TypeVar("Model", bound=Struct)
 
@@ -154,6 +155,7 @@ def digest_inputs(resolution: Resolution) -> Inputs:
         return {words[each] for each in words.keys() & row.translate(_ID_SEPARATORS).split(b'"')}
 
     digests = {}
+    called = {each.by for each in service_calls(mesh, resolution.bindings)}
     # Unlike JSON, `repr` distinguishes a module's texts from its lists.
     modules = {
         name: _digest_repr((each, mesh.values.get(each.source_name))) for name, each in mesh.modules.items()
@@ -163,7 +165,7 @@ def digest_inputs(resolution: Resolution) -> Inputs:
         row = _encode_sorted(
             (astuple(each), astuple(entry), modules[each.module], record.backups.get(entry.as_))
         )
-        digests[id_] = (exported if mesh.modules[each.module].provides else own)[each.node]
+        digests[id_] = (exported if mesh.modules[each.module].provides or id_ in called else own)[each.node]
         digests[id_].update(row)
         links[each.node] |= named_nodes(row)
         for replica in replica_ids(each):  # the copies are built together, and reach providers via the lead

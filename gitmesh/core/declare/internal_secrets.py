@@ -19,6 +19,7 @@ from gitmesh.core.model.declaration import (
     assignment_holes,
     container_holes,
 )
+from gitmesh.core.model.http_service import HTTP_SERVICE
 from gitmesh.core.resolve.resolver import Resolution
 
 # Other servers may sign URLs or encrypt data with their password, or get the requests of visitors.
@@ -49,7 +50,7 @@ def _shared_secrets(resolution: Resolution, specs: Mapping[str, AssignmentSpec])
     for id_, spec in specs.items():
         for hole in assignment_holes(spec):
             secret = resolution.secrets.get(hole.secret) if isinstance(hole, SecretHole) else None
-            if secret and (secret.assignment != id_ or spec.provides):
+            if secret and (secret.assignment != id_ or spec.provides.keys() - {HTTP_SERVICE}):
                 yield secret.id
 
 

@@ -14,6 +14,7 @@ from gitmesh.core.model.declaration import (
     without_lead_only,
 )
 from gitmesh.core.model.format_versions import V0_6, can_read
+from gitmesh.core.model.http_service import HTTP_SERVICE
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.isolation import Destination
 from gitmesh.core.model.replicas import replica_ids
@@ -61,6 +62,7 @@ def build_replica_spec(
         provides={
             name: replace(each, consumers=lead.provides[name].consumers)
             for name, each in local.provides.items()
+            if name != HTTP_SERVICE
         },
     )
 

@@ -13,6 +13,7 @@ from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE
 from gitmesh.core.model.exclusive_database import EXCLUSIVE
 from gitmesh.core.model.health_hosts import routed_host
 from gitmesh.core.model.hostname import canonical_hostname
+from gitmesh.core.model.http_service import provision_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.isolation import Destination
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, ProviderKind, Provisioner, Tree
@@ -168,9 +169,9 @@ class PortGuards:
             for copy in copy_ids(each.consumer):
                 for port in self.asked_by(each, copy):
                     self._sources[copy][port].update(map(self._address, copy_ids(mesh.assignments[each.by])))
-            if each.by in self._sources:
-                serves = mesh.modules[mesh.assignments[each.by].module].provides[each.contract.name].serves
-                for port in self._ports_in(each.by, each.by, serves):
+            provider = mesh.assignments[each.by]
+            if each.by in self._sources and (provision := provision_of(mesh, provider, each.contract.name)):
+                for port in self._ports_in(each.by, each.by, provision.serves):
                     self._admit(each.consumer, each.by, port)
         for client, destinations in extra.items():
             for to in destinations:

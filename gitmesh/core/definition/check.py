@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from gitmesh.core.contract.builtin import SERVICE_CONTRACT
 from gitmesh.core.contract.schema_subset import check_schema
 from gitmesh.core.contract.values import check_value, narrow
 from gitmesh.core.definition.checker import ModuleChecker, suggest
@@ -330,6 +331,8 @@ def _check_distinct_identities(checker: ModuleChecker) -> None:
     seen: dict[tuple[str, str | None], Requirement] = {}
     for requirement in checker.module.requires.values():
         if requirement.kind is not ProviderKind.MODULE or requirement.contract == "secret":
+            continue
+        if checker.contract(requirement) is SERVICE_CONTRACT:  # a caller has no identity at its service
             continue
         first = seen.setdefault((requirement.contract, requirement.as_word), requirement)
         if first is not requirement:

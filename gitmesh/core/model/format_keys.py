@@ -18,6 +18,7 @@ from gitmesh.core.model.format_versions import (
     V0_4,
     V0_5,
     V0_6,
+    V0_7,
     can_read,
     raise_release_fix,
 )
@@ -99,6 +100,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "number": V0_5,
         "listens": V0_5,
         "exclusive": V0_6,
+        "module": V0_7,
     },
     KeyScope.ROUTE: {
         "aliases": V0_3,
@@ -152,6 +154,7 @@ NEW_USES: Mapping[tuple[KeyScope, str], str] = {
     (KeyScope.REQUIREMENT, "number"): "if it is a range",
     (KeyScope.REQUIREMENT, "listens"): "if it is a range",
     (KeyScope.REQUIREMENT, "exclusive"): "for `redis`",
+    (KeyScope.REQUIREMENT, "module"): "if it is `http-service`",
     (KeyScope.CONTAINER, "files.from"): "if it names a directory",
     (KeyScope.JOB, "at"): "if it is `release`",
     (KeyScope.JOB, "when"): "if the job has `host`",

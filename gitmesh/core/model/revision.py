@@ -19,6 +19,7 @@ from msgspec import Struct, field
 
 from gitmesh.core.model.backup import is_backup_password
 from gitmesh.core.model.declaration import MESH_MODULE
+from gitmesh.core.model.http_service import HTTP_SERVICE
 from gitmesh.core.model.ids import assignment_of, module_of
 from gitmesh.core.model.mesh import Json
 
@@ -232,6 +233,7 @@ def _read_consumers(blob: bytes) -> list[tuple[str, str, str, Json]]:
 def own_spec(spec: Json) -> Json:
     """Return an encoded `AssignmentSpec` without the keys that are no part of a revision."""
     directories, provisions, jobs = (spec.get(key, {}) for key in ("directories", "provides", "jobs"))
+    provisions = _without(provisions, (HTTP_SERVICE,))  # it appears with the first caller
     return _without(spec, _NOT_OF_COPY) | {
         "directories": {name: _without(each, _NOT_OF_DIRECTORY) for name, each in directories.items()},
         "provides": {name: _without(each, _OF_CONSUMERS) for name, each in provisions.items()},

@@ -66,18 +66,19 @@ def implied_requirements(mesh: Mesh, assignment: Assignment) -> Iterator[Require
     for route in mesh.modules[assignment.module].requires.values():
         if route.contract != "route" or (route.optional and not assignment.opts_into(route.name)):
             continue
-        if _written(contract, assignment, route, "sign-in") is True:
-            name, aliases = (_written(contract, assignment, route, each) for each in ("name", "aliases"))
+        if written_ask(contract, assignment, route, "sign-in") is True:
+            name, aliases = (written_ask(contract, assignment, route, each) for each in ("name", "aliases"))
             names = map(_literal, [name, *(aliases if isinstance(aliases, list) else ())])
             asks = {"names": [(canonical_hostname(each),) for each in names if isinstance(each, str)]}
             yield replace(sign_in_requirement(route), asks=asks)
-        if (handed := _written(contract, assignment, route, "certificate")) and isinstance(handed, str):
+        if (handed := written_ask(contract, assignment, route, "certificate")) and isinstance(handed, str):
             # The line is never quoted, because the user may have written the key instead of its name.
             at = replace(assignment.at.child("values", f"{route.name}.certificate"), shown=False)
             yield replace(certificate_requirement(route), at=at, default=handed)
 
 
-def _written(contract: Contract, assignment: Assignment, route: Requirement, ask: str) -> Json:
+def written_ask(contract: Contract, assignment: Assignment, route: Requirement, ask: str) -> Json:
+    """Return a route's ask from the assignment, the module or the contract, without validating it."""
     default = contract.asks[ask].default if ask in contract.asks else None
     return _literal(assignment.values.get(f"{route.name}.{ask}", route.asks.get(ask, default)))
 

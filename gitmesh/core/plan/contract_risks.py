@@ -17,6 +17,7 @@ from gitmesh.core.contract.values import DEFAULT_SECRET_LENGTH, generated_length
 from gitmesh.core.definition.reads import module_texts
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.hosted import is_hosted
+from gitmesh.core.model.http_service import provision_of
 from gitmesh.core.model.mesh import Json, ProviderKind, Provision, Schema
 from gitmesh.core.model.reference import references
 from gitmesh.core.plan.risks import PlanRisk, RiskKind
@@ -115,7 +116,9 @@ def contract_risks(old: Resolution, new: Resolution, moved: Mapping[str, str]) -
 
 def _provision_of(resolution: Resolution, provider: str, contract: str) -> Provision:
     mesh = resolution.mesh
-    return mesh.modules[mesh.assignments[provider].module].provides[contract]
+    provision = provision_of(mesh, mesh.assignments[provider], contract)
+    assert provision is not None
+    return provision
 
 
 def _is_offer_edited(old: Resolution, new: Resolution, provider: str, contract: str) -> bool:

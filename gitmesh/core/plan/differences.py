@@ -15,6 +15,7 @@ from msgspec.structs import asdict, replace
 from gitmesh.core.model.declaration import AssignmentSpec, ProvisionSpec
 from gitmesh.core.model.edge_peers import EDGE_PEERS
 from gitmesh.core.model.hosted import HOSTED
+from gitmesh.core.model.http_service import HTTP_SERVICE
 from gitmesh.core.model.mesh import Assignment, Field, FieldName, Json, Mesh, Module, Node
 from gitmesh.core.model.reference import Ref
 from gitmesh.core.model.refusal import NOWHERE, At
@@ -152,6 +153,7 @@ def _limit_differences(sides: ServiceSides, new: Resolution) -> Iterator[Differe
 def _declared_facts(spec: AssignmentSpec) -> Iterator[Fact]:
     """Yield a declaration's facts, without the paths, consumers, names and moves that are shown elsewhere."""
     provides = {contract: _own_provision(each) for contract, each in spec.provides.items()}
+    provides.pop(HTTP_SERVICE, None)  # it appears with the first caller
     directories = {
         name: replace(each, moving=None, moved=False, earlier=None, came=None, unconfirmed=(), left=None)
         for name, each in spec.directories.items()

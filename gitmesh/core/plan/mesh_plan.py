@@ -32,6 +32,7 @@ from gitmesh.core.model.plan_steps import Step, Verb, sort_steps
 from gitmesh.core.model.port_range import format_ports, recorded_ranges
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.plan.availability import Forecast, forecast_availability
+from gitmesh.core.plan.caller_risks import caller_risks
 from gitmesh.core.plan.catalogue_risks import catalogue_risks
 from gitmesh.core.plan.contract_risks import contract_risks
 from gitmesh.core.plan.destination_risks import login_risks, taken_path_risks
@@ -252,6 +253,7 @@ def _with_review(plan: MeshPlan, before: DeclaredPart, after: DeclaredPart) -> M
         secret_read_risks(old, new, services),
         login_risks(old, new, services, plan.moved),
         taken_path_risks(old, new, services, plan.moved),
+        caller_risks(old, new, plan.moved, plan.renamed),
         of_services,
         shared_data_risks(new, of_services),
         provider_risks(new, plan.availability),

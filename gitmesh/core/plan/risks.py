@@ -90,6 +90,7 @@ class RiskKind(StrEnum):
     SINGLE_QUEUE = "single-queue"
     STOPPED = "stopped"
     URL_GONE = "url-gone"
+    ADDRESS_GONE = "address-gone"
     PROVIDER_INTERRUPTED = "provider-interrupted"
     ADMINISTRATOR_CHANGED = "administrator-changed"
     PROVISIONING_CHANGED = "provisioning-changed"

@@ -83,7 +83,8 @@ def runtime_fields(mesh: Mesh, binding: Binding) -> tuple[str, ...]:
     if binding.requirement.kind is not ProviderKind.MODULE:
         return ()
     provider = mesh.modules[mesh.assignments[binding.by].module]
-    names = provider.provides[binding.contract.name].answers
+    provision = provider.provides.get(binding.contract.name)
+    names = provision.answers if provision else ()
     return tuple(name for name in names if not binding.contract.fields[name].secret)
 
 
@@ -446,6 +447,8 @@ def waits_on_provider(mesh: Mesh, binding: Binding) -> bool:
     """Return whether the consumer must wait for a credential or an answer from its provider."""
     if binding.requirement.kind is not ProviderKind.MODULE or binding.requirement.contract == "secret":
         return False
-    provision = mesh.modules[mesh.assignments[binding.by].module].provides[binding.contract.name]
+    provision = mesh.modules[mesh.assignments[binding.by].module].provides.get(binding.contract.name)
+    if provision is None:
+        return False  # an HTTP service, whose address is known in advance
     applied = binding.contract.credential is not None and provision.provisioner is not None
     return applied or bool(provision.answers)

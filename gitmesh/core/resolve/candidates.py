@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from gitmesh.core.contract.values import check_value
+from gitmesh.core.model.http_service import HTTP_SERVICE, provision_of
 from gitmesh.core.model.mesh import Assignment, Contract, Json, Mesh, Requirement
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.core.resolve.choose import Candidates
@@ -24,8 +25,12 @@ def loaded_cleanly(mesh: Mesh, assignment: Assignment) -> bool:
 def offers_of(mesh: Mesh, assignments: Iterable[Assignment]) -> dict[str, list[str]]:
     """Return the IDs of the `assignments` that provide each contract."""
     offers: dict[str, list[str]] = {}
+    required = {each.contract for module in mesh.modules.values() for each in module.requires.values()}
     for each in assignments:
-        for contract in mesh.modules[each.module].provides:
+        contracts = set(mesh.modules[each.module].provides)
+        if HTTP_SERVICE in required and provision_of(mesh, each, HTTP_SERVICE):
+            contracts.add(HTTP_SERVICE)
+        for contract in sorted(contracts):
             offers.setdefault(contract, []).append(each.id)
     return offers
 
@@ -53,8 +58,8 @@ def candidates_among(
     suitable: list[Assignment] = []
     out: dict[str, str] = {}
     for provider in offers:
-        accepts = mesh.modules[mesh.assignments[provider].module].provides[contract.name].accepts
-        problem = _rejection_reason(accepts, requirement, contract)
+        provision = mesh.modules[mesh.assignments[provider].module].provides.get(contract.name)
+        problem = _rejection_reason(provision.accepts, requirement, contract) if provision else None
         if problem is None:
             suitable.append(mesh.assignments[provider])
         else:

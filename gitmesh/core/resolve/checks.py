@@ -56,6 +56,7 @@ from gitmesh.core.resolve.resource_name_checks import check_resource_names
 from gitmesh.core.resolve.routes import check_proxy, check_routes
 from gitmesh.core.resolve.seats import check_guarded_seats, check_single_vault
 from gitmesh.core.resolve.secret_requests import check_secret_requests
+from gitmesh.core.resolve.service_calls import check_service_calls
 from gitmesh.core.resolve.setting_checks import check_settings
 from gitmesh.core.resolve.stops import check_stops
 from gitmesh.core.resolve.switched_ports import check_switched_ports
@@ -287,6 +288,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_previews,
     check_replicas,
     check_replica_routes,
+    check_service_calls,
     check_switched_ports,
     check_addresses,
     # Prerequisites for starting.

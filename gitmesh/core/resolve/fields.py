@@ -19,6 +19,7 @@ from gitmesh.core.model.declaration import (
     TextWithHoles,
 )
 from gitmesh.core.model.hostname import canonical_hostname
+from gitmesh.core.model.http_service import provision_of
 from gitmesh.core.model.identity import dns_label
 from gitmesh.core.model.mesh import (
     Assignment,
@@ -161,7 +162,7 @@ class FieldReader(Struct, frozen=True):
         """Return a provider's field: a derived or served value, or a hole that the node fills."""
         contract, provider = binding.contract, self.mesh.assignments[binding.by]
         declared = contract.fields[name]
-        provision = self.mesh.modules[provider.module].provides.get(contract.name)
+        provision = provision_of(self.mesh, provider, contract.name)
         serves = {} if provision is None else provision.serves
         if provider.replicas and (contract.name, name) == ("route", PROXIES):
             nodes = self.mesh.nodes.keys() & {provider.node, *provider.replicas}

@@ -1,6 +1,7 @@
-"""Ensure that applications can reach and trust an OpenID Connect provider that runs in the mesh.
+"""Ensure that applications can reach and trust the providers that they call through a route.
 
-Applications must call the provider at its public URL, because tokens name that URL as their issuer.
+The tokens of an OpenID Connect provider name its public URL as their issuer. A replicated service has no
+other balancer.
 """
 
 from __future__ import annotations
@@ -12,7 +13,8 @@ from ipaddress import ip_network
 from gitmesh.core.definition.checker import value_fix
 from gitmesh.core.model.behind_proxy import proxy_ranges
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES, canonical_hostname
-from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.http_service import is_service_contract, provision_of
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.reference import references
 from gitmesh.core.model.refusal import Code, Fix, Refusal, RelatedPlace
@@ -49,7 +51,9 @@ def check_issuers(draft: ResolutionDraft) -> Iterator[Refusal]:
         schema = {"type": "string", "format": "hostname"}
         rename = value_fix(provider.id, f"{web}.name", schema, "give the provider a public name")
         opt_out = Fix(
-            "use the application's own accounts; routes with `sign-in` still work",
+            "use the application's own accounts; routes with `sign-in` still work"
+            if client.contract.name == "oidc"
+            else "or do without the provider",
             f"gitmesh assign {consumer.module} {consumer.node} --without {sso.name}",
         )
         yield Refusal(
@@ -77,7 +81,7 @@ def check_issuer_access(draft: ResolutionDraft) -> Iterator[Refusal]:
         route = draft.bindings[id_, web]
         extended = ",".join([*draft.reader.ask(route, "allow"), *sorted(sources)])
         fix = Fix("admit the applications too", f"gitmesh set {id_} {web}.allow={extended}")
-        message = f"sign-on would fail for the applications that connect from {', '.join(sorted(sources))}"
+        message = f"the route would refuse the applications that call it from {', '.join(sorted(sources))}"
         at = ask_location(route, "allow")
         yield Refusal(Code.ROUTE_BAD, f"{id_}.{web}.allow", message, at, answers=(fix,))
 
@@ -98,11 +102,16 @@ def _direct_routes(
 def _issuer_routes(
     reader: FieldReader, bindings: Iterable[Binding]
 ) -> Iterator[tuple[Binding, Binding, str]]:
-    """Yield (client, route, host name) for each `oidc` binding whose issuer is a route of its provider."""
-    # A mesh from an earlier release may have its own `oidc` contract, which cannot be automatic.
-    for client in (each for each in bindings if each.contract.automatic and each.contract.name == "oidc"):
-        served = reader.mesh.modules[module_of(client.by)].provides["oidc"].serves
-        for each in references(served.get("issuer", ())):
+    """Yield (client, route, host name) for each issuer, or URL of a service, that is a provider's route."""
+    mesh = reader.mesh
+    for client in bindings:
+        contract = client.contract
+        # A mesh from an earlier release may have its own `oidc` contract, which cannot be automatic.
+        is_oidc = contract.automatic and contract.name == "oidc"
+        if not (is_oidc or is_service_contract(mesh, contract.name)):
+            continue
+        provision = provision_of(mesh, mesh.assignments[client.by], contract.name)
+        for each in references(provision.serves.get("issuer" if is_oidc else "url", ()) if provision else ()):
             route = reader.bindings.get((client.by, each.requirement))
             if route is not None and route.contract.name == "route":
                 name = route.consumer.values.get(f"{each.requirement}.name")

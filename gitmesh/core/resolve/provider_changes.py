@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from gitmesh.core.model.http_service import is_service_contract
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
 from gitmesh.core.model.record import Record
@@ -81,6 +82,8 @@ def provider_was_unassigned(
     """Return whether the recorded provider was removed while in use (see `check_unassigned`)."""
     if recorded is None or recorded in mesh.assignments or seat_of(requirement) in GUARDED_SEATS:
         return False
+    if consumer.disposable and is_service_contract(mesh, requirement.contract):
+        return False  # it returns to its template's provider, which cannot be removed
     return consumer.pins.get(requirement.name, recorded) == recorded
 
 

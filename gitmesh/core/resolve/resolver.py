@@ -38,6 +38,7 @@ from gitmesh.core.model.format_versions import (
     formats_of,
     release_to_record,
 )
+from gitmesh.core.model.http_service import is_service_contract
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Contract, Mesh, ProviderKind, Requirement
 from gitmesh.core.model.record import AssignmentRecord, FixedSecret, Record, Resource
@@ -87,6 +88,7 @@ from gitmesh.core.resolve.requirement_renames import (
 from gitmesh.core.resolve.resolution_draft import Demand, ReplicaBindings, ResolutionDraft
 from gitmesh.core.resolve.resource_names import with_former_names, with_names
 from gitmesh.core.resolve.seats import assign_seats, recorded_holders
+from gitmesh.core.resolve.service_calls import choose_service
 from gitmesh.core.resolve.spread import merge_spread_refusals
 from gitmesh.core.resolve.transfers import TransferDecisions, decide_transfers
 from gitmesh.core.resolve.undeclared_moves import (
@@ -350,17 +352,18 @@ def _bind_providers(
                 if seat != "mesh-vault":
                     unheld.setdefault(seat, []).append((consumer, requirement))
                 continue
-            key = (consumer.module, requirement.name, consumer.environment)
-            if key not in asked:
-                asked[key] = candidates_among(
-                    mesh, offers.get(contract.name, []), requirement, contract, consumer.environment
-                )
-            recorded = providers.get(requirement.name)
+            recorded, offered = providers.get(requirement.name), offers.get(contract.name, [])
             if provider_was_unassigned(mesh, consumer, requirement, recorded):
                 continue
-            choice = choosing.choose_provider(
-                mesh, holders, consumer, requirement=requirement, candidates=asked[key], recorded=recorded
-            )
+            if seat is None and is_service_contract(mesh, contract.name):
+                choice = choose_service(mesh, offered, consumer, requirement, recorded)
+            else:
+                key = (consumer.module, requirement.name, consumer.environment)
+                if key not in asked:
+                    asked[key] = candidates_among(mesh, offered, requirement, contract, consumer.environment)
+                choice = choosing.choose_provider(
+                    mesh, holders, consumer, requirement=requirement, candidates=asked[key], recorded=recorded
+                )
             if isinstance(choice, choosing.ImplicitProviderChange):
                 if choice.able or loaded_cleanly(mesh, mesh.assignments[choice.recorded]):
                     undeclared.append(choice)

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from gitmesh.core.contract.builtin import SECRET_CONTRACT
+from gitmesh.core.contract.builtin import SECRET_CONTRACT, SERVICE_CONTRACT
 from gitmesh.core.contract.parse import parse_contract
 from gitmesh.core.definition.check import check_module
 from gitmesh.core.definition.checker import suggest
@@ -362,8 +362,9 @@ class _CommitLoader:
                 self.broken.add(f"contracts/{name}")
             else:
                 contracts[name] = contract
-        if "secret" not in self.paths.contracts:
-            contracts["secret"] = SECRET_CONTRACT
+        for default in (SECRET_CONTRACT, SERVICE_CONTRACT):
+            if default.name not in self.paths.contracts:
+                contracts[default.name] = default
         return contracts
 
     def _select_definition(self, kind: str, name: str, files: list[str]) -> str:

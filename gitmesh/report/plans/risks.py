@@ -89,6 +89,7 @@ _SENTENCES = {
     RiskKind.SINGLE_QUEUE: "{} will have a single point of failure: all copies need the queue at {}",
     RiskKind.STOPPED: "{} will be stopped until resumed",
     RiskKind.URL_GONE: "{} will no longer serve {}",
+    RiskKind.ADDRESS_GONE: "{} will leave its address",
     RiskKind.PROVIDER_INTERRUPTED: "{} will be interrupted, which affects {}",
     RiskKind.ADMINISTRATOR_CHANGED: "{} will sign in as another administrator ({}); from PostgreSQL 16, "
     "logins cannot change until you run the GRANT that `gitmesh status` then prints",
@@ -127,6 +128,7 @@ _OTHERS = {
     RiskKind.SECRET_READ: ", which is already read by {}",
     RiskKind.LOGINS_SENT: " by {}",
     RiskKind.PATH_TAKEN: " to {}",
+    RiskKind.ADDRESS_GONE: ", which may be in the settings of {}; `connects` updates only the firewall",
 }
 _PUBLIC_CHANGES = {
     PublicKind.DNS: "change the DNS records of {subject} from {old} to {new}",

@@ -159,6 +159,28 @@ def test_same_image_takes_a_forgotten_database_and_a_file_of_variables(mesh, reg
     assert ({*web.env}, {*web.env_file}) == ({"PORT", "MODE"}, {"SECRET_KEY", "DATABASE_URL"})
 
 
+def test_one_option_connects_an_application_to_a_private_service_in_each_environment(mesh, registry):
+    registry.push("example/storefront:1.4", **WEB)
+    mesh.edit("mesh.yaml", ["gitmesh"], __version__)
+    mesh.commit_push("Prepare")
+    shop = (SHOP, "--name", "shop", "--with", "service/web", "--map", "UPSTREAM=${web-service:address}")
+    add(mesh, *shop, *ON_ATHENS, code=2)
+    assert_unchanged(mesh)
+
+    assert add_json(mesh, SHOP, "--name", "web", "--without", "web", *ON_ATHENS)["address"] is None
+    add(mesh, *shop, *ON_ATHENS)
+    assert last_pushed_commit(mesh) == ["Add", "shop@athens", "assignments/athens/shop.yaml", MODULE]
+    assert {*runs(mesh, "shop@athens")["web"].env} == {"PORT", "WEB_SERVICE_URL", "UPSTREAM"}
+    add(mesh, *shop, *ON_ATHENS)
+    assert_unchanged(mesh, "Add shop@athens")
+
+    for name in ("web", "shop"):
+        add(mesh, name, "--instance", f"{name}-staging", "--environment", "staging", *ON_ATHENS)
+    assignments = open_mesh(mesh.mesh).mesh.assignments
+    pins = [assignments[f"{each}@athens"].pins["web-service"] for each in ("shop", "shop-staging")]
+    assert pins == ["web@athens", "web-staging@athens"]
+
+
 def test_mapped_secret_goes_into_the_env_file_and_a_mistaken_mapping_writes_nothing(mesh, registry):
     registry.push("example/storefront:1.4", **WEB)
     words = (SHOP, "--name", "shop", "--with", "postgres", *ON_ATHENS)

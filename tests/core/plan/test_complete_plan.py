@@ -21,6 +21,14 @@ def specs_of(resolution):
     return {id_: spec for each in declarations for id_, spec in each.assignments.items()}
 
 
+def with_new_names(spec, renamed):
+    """A provider does nothing about a consumer's new ID, and the plan shows the node's new name once."""
+    text = repr(spec)
+    for old, new in renamed.items():
+        text = text.replace(f"@{old}.", f"@{new}.").replace(f"node='{old}'", f"node='{new}'")
+    return text
+
+
 @pytest.mark.integration
 @pytest.mark.rule("G2")
 @pytest.mark.parametrize("seed", range(100, 100 + int(os.environ.get("GITMESH_EDITS", "3"))))
@@ -36,7 +44,10 @@ def test_plan_names_each_service_whose_declaration_differs(seed):
         plan = plan_mesh(old, new)
         shown = as_json(plan, None, None, "")
         named = {id_ for each in shown["services"] for id_ in (each["assignment"], each["was"])}
-        previous, current = specs_of(old), specs_of(new)
+        previous, current = (
+            {id_: with_new_names(spec, plan.renamed) for id_, spec in specs_of(each).items()}
+            for each in (old, new)
+        )
         assert {id_ for id_ in {*previous, *current} if previous.get(id_) != current.get(id_)} <= named, (
             action
         )

@@ -131,14 +131,14 @@ as: app_old
     assert app.place == {"data": "/mnt/app", "http": 8080, "disk": "/srv"}
     assert mesh.values["app"].labels == {"big": {"count": 4}}
     assert (mesh.rotations, mesh.abandon) == ({"app@athens.db": 3}, ("app@athens.key",))
-    assert set(mesh.contracts) == {"database", "route", "secret"}, "`secret` is shipped"
+    assert set(mesh.contracts) == {"database", "route", "secret", "http-service"}, "two are built in"
     assert mesh.broken == frozenset()
 
 
 def test_example_mesh_loads(example_mesh: Path) -> None:
     mesh, refusals = load(_files(example_mesh))
     assert refusals == []
-    assert (len(mesh.modules), len(mesh.contracts), len(mesh.assignments)) == (21, 12, 23)
+    assert (len(mesh.modules), len(mesh.contracts), len(mesh.assignments)) == (21, 13, 23)
     assert mesh.assignments["node-exporter@athens"].spread == "node-exporter"
     handed = example_mesh / "handed" / "gitmesh-controller@delphi.forge.yaml"
     assert mesh.handed == {handed.stem: hashlib.sha256(handed.read_bytes()).hexdigest()}

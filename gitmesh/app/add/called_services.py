@@ -1,0 +1,33 @@
+"""Look up the services that `--with service/NAME` names."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from gitmesh.app.add.image_request import ImageOptions
+from gitmesh.app.errors import UsageError, did_you_mean
+from gitmesh.core.model.http_service import HTTP_SERVICE, provision_of
+from gitmesh.core.model.mesh import PRODUCTION, Mesh
+from gitmesh.core.model.wording import first_and_more
+
+
+def with_called_services(mesh: Mesh, options: ImageOptions, written: Collection[str] = ()) -> ImageOptions:
+    """Return the options with the name that each service has in every environment. Raises UsageError.
+
+    The module already calls the `written` names, whose services may have been renamed since.
+    """
+    names = {each: each for each in written}
+    for each in mesh.assignments.values() if options.services else ():
+        if each.module in mesh.modules and not each.disposable and provision_of(mesh, each, HTTP_SERVICE):
+            suffix = "" if each.environment == PRODUCTION else f"-{each.environment}"
+            general = each.module.removesuffix(suffix)
+            names |= {general: general, each.module: general}
+    for typed in options.services:
+        if typed not in names:
+            raise UsageError(
+                f"there is no service `{typed}` with an HTTP port{did_you_mean(typed, list(names))}\n"
+                f"add it first, or name one of: {first_and_more(sorted(names), 12) or 'none'}"
+            )
+    return replace(options, services=[names[each] for each in options.services])

@@ -1,0 +1,55 @@
+"""Find the services that gain access to another service, and those that lose its address."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.isolation import ServiceTarget, parse_target
+from gitmesh.core.plan.risks import PlanRisk, RiskKind
+from gitmesh.core.resolve.connections import extra_destinations
+from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.core.resolve.service_calls import service_calls
+
+
+def caller_risks(
+    old: Resolution, new: Resolution, moved: Mapping[str, str], renamed: Mapping[str, str]
+) -> Iterator[PlanRisk]:
+    """Yield both kinds of risk. `moved` maps old assignment IDs to new ones, and `renamed` old nodes."""
+    yield from _new_call_risks(old, new, moved)
+    for service, callers in _callers_of_lost_addresses(old, new, moved, renamed).items():
+        yield PlanRisk(RiskKind.ADDRESS_GONE, service, others=tuple(sorted(callers)))
+
+
+def _new_call_risks(old: Resolution, new: Resolution, moved: Mapping[str, str]) -> Iterator[PlanRisk]:
+    """Yield each new call. Like `connects`, it bypasses the sign-in and allow-list of the service's route."""
+    known = {
+        (moved.get(each.consumer.id, each.consumer.id), moved.get(each.by, each.by))
+        for each in service_calls(old.mesh, old.bindings)
+    }
+    for call in service_calls(new.mesh, new.bindings):
+        caller, service = call.consumer, new.mesh.assignments[call.by]
+        is_between_previews = caller.disposable and service.disposable
+        template = caller.disposable.of if caller.disposable else ""
+        is_inherited = any(module_of(id_) == template and by == service.id for id_, by in known)
+        if not ((caller.id, service.id) in known or is_inherited or is_between_previews):
+            yield PlanRisk(RiskKind.CONNECTS, caller.id, service.id)
+
+
+def _callers_of_lost_addresses(
+    old: Resolution, new: Resolution, moved: Mapping[str, str], renamed: Mapping[str, str]
+) -> dict[str, set[str]]:
+    """Return, by service, the callers that keep it in `connects` while one of its addresses ends."""
+    found: dict[str, set[str]] = {}
+    current = extra_destinations(new.reader, new.replicas)
+    for was, destinations in extra_destinations(old.reader, old.replicas).items():
+        if (id_ := moved.get(was, was)) not in current:
+            continue
+        targets = map(parse_target, new.mesh.assignments[id_].connects)
+        named = {each.module for each in targets if isinstance(each, ServiceTarget)}
+        kept = {(each.node, each.port, each.module) for each in current[id_]}
+        for each in destinations:
+            address = renamed.get(each.node, each.node), each.port, each.module
+            if each.module in named and address not in kept:
+                found.setdefault(f"{each.module}@{each.node}", set()).add(id_)
+    return found
