@@ -175,7 +175,8 @@ class LaterCommits(Struct):
         base = main_before(folder, self.commit)
         replaced = list(replaced_edits(folder, base, self.commit, later))
         if not replaced and base != self.commit and _changed_paths(folder, self.commit, later):
-            overridden = ChangeEdits(folder, base, self.commit).overridden_services(later)
+            record = open_mesh(folder, later).fetched().record  # an older one lacks the change's ports
+            overridden = ChangeEdits(folder, base, self.commit, record).overridden_services(later)
             replaced = [f"configuration of {name}" for name in sorted(overridden)]
         return is_descendant, replaced
 
