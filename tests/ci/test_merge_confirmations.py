@@ -104,6 +104,17 @@ def test_a_refused_main_is_not_resolved_again_in_every_run(scene, monkeypatch):
     assert len(calls) == 0
 
 
+def test_an_unfinished_change_is_compared_only_with_deployments_that_alter_its_services(scene, monkeypatch):
+    number = scene.release(2)
+    scene.run()
+    calls, real = [], change_edits.deploy_files
+    monkeypatch.setattr(change_edits, "deploy_files", lambda each: calls.append(1) or real(each))
+    scene.world.write("assignments/sparta/stage.yaml", "module: shop\nenvironment: staging\n")
+    scene.merge()
+    scene.run()
+    assert (scene.state(number), len(calls)) == ("pending", 0)
+
+
 def test_a_route_is_confirmed_only_after_its_adapter_has_checked_it(tmp_path):
     world = World.begin(tmp_path)
     world.deploy()

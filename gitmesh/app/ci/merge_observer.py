@@ -30,8 +30,10 @@ from gitmesh.assess.status import MeshStatus
 from gitmesh.assess.verdict import ChangeState
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.refusal import Refusal
+from gitmesh.core.model.revision import altered_revisions
 from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.deploy.run import DeployResult
+from gitmesh.repo.git.approved_commit import PastApproval
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.run import PushDeclinedError, RemoteError, RepoError
 from gitmesh.repo.git.tree import changed_files
@@ -147,9 +149,11 @@ class MergeObserver:
             is_all_replaced = found.edits and names <= found.services
             if approval.commit != change.commit and not is_all_replaced:
                 edits = self._replaced(change, approval.commit)
-                lost = self._edits(change).overridden_services(
-                    approval.commit, names, is_edited_again=bool(edits)
-                )
+                lost: set[str] = set()
+                if edits or approval.seq == scope.approval or names & self._altered_by(approval):
+                    lost = self._edits(change).overridden_services(
+                        approval.commit, names, is_edited_again=bool(edits)
+                    )
                 if edits and self._replaced_paths(change, approval.commit) == self._paths(change):
                     lost |= names
                 edits = edits or _describe_overrides(lost - found.services)
@@ -158,6 +162,10 @@ class MergeObserver:
                 found.is_early |= bool(edits) and approval.seq == scope.approval
             found.approval = approval.seq
         return found
+
+    def _altered_by(self, approval: PastApproval) -> set[str]:
+        """Return the names of the services that a deployment has altered, without resolving any commit."""
+        return set(map(module_of, altered_revisions(*next(self._history.revisions_around([approval])))))
 
     def _judge_replaced(
         self, change: MergedChange, scope: MergeScope, edits: Sequence[str], rest: MergeResult | None = None
