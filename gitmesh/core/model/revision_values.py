@@ -5,6 +5,7 @@ They are keyed by the service's name and not by its ID, so a move leaves most of
 
 from __future__ import annotations
 
+from base64 import b64decode
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
@@ -17,6 +18,8 @@ from gitmesh.core.model.revision import Revision, own_spec, read_revisions
 Values = dict[tuple[str, ...], Json]
 """One service's values by path. The first item of a path is the kind of value."""
 _LEAD, _COPY, _IMAGE, _SERVED = "lead", "copy", "image", "served"
+_MAX_GENERATIONS = 100
+"""How many earlier rotations a secret's values include. A generation may be as large as a Unix time."""
 
 
 def read_values(files: Mapping[str, bytes]) -> dict[str, Values]:
@@ -61,7 +64,8 @@ def _revision_values(lead: str, revision: Revision) -> Iterator[tuple[tuple[str,
             yield from _flatten((_IMAGE,), dict(copy.images))
     for id_, secret in revision.secrets.items():
         # A further rotation includes the earlier ones.
-        versions = [secret.handed_sha256] if secret.handed_sha256 else list(range(secret.generation + 1))
+        generations = range(max(secret.generation - _MAX_GENERATIONS, 0), secret.generation + 1)
+        versions = [secret.handed_sha256] if secret.handed_sha256 else list(generations)
         yield from _flatten(("secret", *_without_node(id_)), versions)
     yield from _flatten(("transfer",), sorted(revision.transfers))
 
@@ -74,6 +78,9 @@ def _without_node(id_: str) -> tuple[str, str]:
 
 def _flatten(path: tuple[str, ...], value: Json) -> Iterator[tuple[tuple[str, ...], Json]]:
     """A list's items and a text's lines have no keys, and other changes may add to them."""
+    match path:
+        case ("spec", "containers", _, "files", _, "content") | ("spec", "jobs", _, _, "files", _, "content"):
+            value = b64decode(value or "").decode("latin-1")  # a module's source file, which may be binary
     if isinstance(value, dict):
         for key, each in value.items():
             yield from _flatten((*path, key), each)

@@ -391,6 +391,19 @@ def test_a_change_is_everything_that_the_clone_pushed(team, site, nodes, is_own,
     assert gitmesh("sync", "--commit", f"--repo={team.mesh}").exit_code == code
 
 
+def test_a_later_edit_of_another_line_in_a_modules_file_is_no_failure(team, site, nodes):
+    path, with_file = (
+        "modules/shop/shop.conf",
+        f"{module(NEW)}    files: {{/shop.conf: {{from: shop.conf}}}}\n",
+    )
+    team.commit({MODULE: with_file, path: "workers 1\ntimeout 1\n"})
+    git(team.mesh, "push", "-q")
+    team.commit({path: "workers 2\ntimeout 1\n"})
+    nodes.report(pushing(team, {path: "workers 2\ntimeout 2\n"}, NEW))
+    done = gitmesh("sync", "--commit", f"--repo={team.mesh}")
+    assert done.exit_code == 0, done.output
+
+
 def test_add_fails_if_its_image_is_replaced(team, site, nodes):
     team.commit({MODULE: module(NEW)})
     git(team.mesh, "push", "-q")
