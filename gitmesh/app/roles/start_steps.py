@@ -30,7 +30,7 @@ from gitmesh.host.node.home import ETC, HOME, SERVICE
 from gitmesh.host.node.installation import NODE_FILE
 from gitmesh.host.node.markers import CONTENT
 from gitmesh.host.node.outbox import ON_DISK
-from gitmesh.host.node.state import SERVED
+from gitmesh.host.node.state import PROGRAM_INPUTS, SERVED
 from gitmesh.repo.git.run import RECEIVER
 
 _AS_GIT = "runuser -u git --"
@@ -52,7 +52,7 @@ _HOOKS_KEY = f"{GIT_HOME}/deploy.key"
 """The hook's copy of the controller key. A key file is readable only by its owner."""
 _RECOVERY_KEY = "/run/gitmesh-recovery.age"
 """A path in memory, so that the recovery key is never written to a server's disk."""
-_ARCHIVED_STATE = (ON_DISK, f"{HOME}/trust", CONTENT, SERVED)
+_ARCHIVED_STATE = (ON_DISK, f"{HOME}/trust", CONTENT, SERVED, PROGRAM_INPUTS)
 """The state needed to resume after `--undo`: which directories and databases had content, and the counters
 without which the node's messages would look outdated and its disk would appear lost."""
 _HOOKS = ("hooks/pre-receive", "hooks/post-receive", f"{HOOKS}/pre-receive")

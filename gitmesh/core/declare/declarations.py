@@ -11,7 +11,7 @@ from ipaddress import ip_network
 
 from msgspec.structs import replace
 
-from gitmesh.core.contract.compatibility import connection_aliases
+from gitmesh.core.contract.compatibility import connection_aliases, provisioner_fields
 from gitmesh.core.contract.values import narrow
 from gitmesh.core.data.command_guard import guarded_by
 from gitmesh.core.data.copy_commands import COPIED, copy_commands, import_command, stamp_of
@@ -66,7 +66,7 @@ from gitmesh.core.model.declaration import (
     assignment_holes,
     holes,
 )
-from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4, V0_5, V0_6, can_read
+from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, can_read
 from gitmesh.core.model.heartbeat import TIMER_SECONDS
 from gitmesh.core.model.hosted import HOSTED, is_hosted_by
 from gitmesh.core.model.http_service import HTTP_SERVICE, provision_of
@@ -496,6 +496,12 @@ def _build_provision_spec(
     if server := hosted_server(resolution.mesh, resolution.bindings, assignment.id, provision.contract):
         options = {HOSTED: encode(server)}
         return replace(spec, address=server.host, port=server.port, login=server.login, options=options)
+    if provisioner.adapter == "exec" and not consumers and can_read(resolution.formats, V0_7):
+        retained = (*resolution.record.orphans.values(), *resolution.record.purging.values())
+        if spec.purged or any(each.where == assignment.id for each in retained):
+            contract = resolution.mesh.contracts[provision.contract]
+            served = provisioner_fields(contract, provision)
+            return replace(spec, ask_names=(*sorted(contract.asks),), served_names=(*sorted(served),))
     return spec
 
 
@@ -543,7 +549,10 @@ def _build_consumer_spec(
         replicas=consumer_replicas(resolution, client, guards, for_edge=_adapter_name(provision) == "edge"),
         serves={
             name: as_text(reader.field(consumer.id, requirement.name, name))
-            for name in (*provision.serves, *connection_aliases(client.contract))
+            for name in (
+                *provisioner_fields(client.contract, provision),
+                *connection_aliases(client.contract),
+            )
         },
         secret=id_ if id_ in resolution.secrets else None,
         login=reader.login(client) or None,

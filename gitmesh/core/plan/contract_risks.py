@@ -12,7 +12,7 @@ from functools import cache
 
 from msgspec import Struct
 
-from gitmesh.core.contract.compatibility import connection_fields, is_tightened
+from gitmesh.core.contract.compatibility import connection_fields, is_tightened, provisioner_fields
 from gitmesh.core.contract.values import DEFAULT_SECRET_LENGTH, generated_length, narrow
 from gitmesh.core.definition.reads import module_texts
 from gitmesh.core.model.container_settings import configured_module
@@ -71,6 +71,12 @@ class _Use(Struct, frozen=True):
                 "provisioner.admin": resolution.record.known_as(f"{provider}.{provisioner.admin}"),
             }
         return settings
+
+    def program_inputs(self) -> set[str]:
+        """Return the files in which a module's own provisioner receives asks and served fields."""
+        contract = self.binding.contract
+        served = {f"serves/{name}" for name in provisioner_fields(contract, self.provision)}
+        return served | {f"asks/{name}" for name in contract.asks}
 
     def answer_schemas(self) -> dict[str, Schema]:
         fields, narrowing = self.binding.contract.fields, self.binding.requirement.narrow
@@ -203,7 +209,10 @@ def _answer_risks(before: _Use, after: _Use) -> Iterator[PlanRisk]:
 
 
 def _value_risks(before: _Use, after: _Use) -> Iterator[PlanRisk]:
-    if changed := {*_changed_fields(before, after), *_changed_defaults(before, after)}:
+    changed = {*_changed_fields(before, after), *_changed_defaults(before, after)}
+    if before.provision.provisioner is not None and before.provision.provisioner.adapter == "exec":
+        changed |= before.program_inputs() - after.program_inputs()  # the program may still read them
+    if changed:
         yield PlanRisk(RiskKind.FIELD_CHANGED, after.id, ", ".join(sorted(changed)))
 
 

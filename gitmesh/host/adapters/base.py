@@ -31,6 +31,9 @@ IDENTITY = re.compile(r"[a-z][a-z0-9_]{0,17}", re.ASCII)
 CONSOLE_SUFFIX = "_operator_console_login"
 """Follows the identity in the name of a temporary login for `exec --db`. No identity is that long."""
 
+UNKNOWN_VALUE = "gitmesh-unknown-value"
+"""Stands for a removed consumer's ask or served field that this node has not stored. It names no resource."""
+
 ADMIN_SOCKET = "admin.sock"
 """The backend's socket, in the directory that the provisioner's `at` specifies."""
 

@@ -8,11 +8,13 @@ environment variable or a disk (C10).
 from __future__ import annotations
 
 import json
+import os
 import stat
 import subprocess
 import time
 import zlib
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -21,6 +23,7 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import Slot
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import (
+    UNKNOWN_VALUE,
     AdministratorError,
     Answers,
     Backend,
@@ -196,7 +199,9 @@ class _Call(Struct, frozen=True):
                 content = value.reveal() if isinstance(value, Secret) else value.encode()
                 root.write(f"{folder}/{name}", content, 0o600, self.owner)
             secrets = tuple(each for each in inputs.values() if isinstance(each, Secret))
-            self._run_process([*command, folder], secrets, limit)
+            unknown = [name for name, value in inputs.items() if value == UNKNOWN_VALUE]
+            with _reject_reads(root, folder, unknown if command[-1] == "purge" else []):
+                self._run_process([*command, folder], secrets, limit)
             if self.once:
                 root.write(done, b"")
             return _read_answers(root, folder)
@@ -230,6 +235,20 @@ class _Call(Struct, frozen=True):
                 raise ResourceGoneError(detail or "a resource")
             why = f"{verb} exited with status {result.returncode}" + (f": {detail}" if detail else "")
             raise _ERRORS.get(result.returncode, RejectedError)(why)
+
+
+@contextmanager
+def _reject_reads(root: RootDir, folder: str, names: list[str]) -> Iterator[None]:
+    """Raise `RejectedError` after a call that read one of the files `names`, as their access times show.
+
+    A purge that looked for a placeholder's data has succeeded without deleting the consumer's.
+    """
+    for name in names:
+        with root.reader(f"{folder}/{name}") as file:
+            os.utime(file.fileno(), (0, 0))
+    yield
+    if read := [name for name in names if (found := root.stat(f"{folder}/{name}")) is None or found.st_atime]:
+        raise RejectedError(f"the provisioner program needs {', '.join(read)}")
 
 
 def _modified_within(root: RootDir, path: str, seconds: int) -> bool:

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct, field
 
-from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.declaration import Declaration, FillableText
 from gitmesh.core.model.mesh import Json
 
 ELSEWHERE = "elsewhere"
@@ -54,6 +54,18 @@ class ServedConsumers(Struct, frozen=True):
 
     consumers: Mapping[str, ServedRequirement] = field(default_factory=dict)
     purged: tuple[str, ...] = ()
+
+
+class ProgramInputs(Struct, frozen=True):
+    """The declared values with which an `exec` provisioner served a consumer. Secrets are unfilled holes.
+
+    `mark` is that of its `ServedRequirement`. They have their own file, because releases before 0.7.0 reject
+    unknown keys in the list of consumers.
+    """
+
+    mark: str = ""
+    asks: Mapping[str, Json] = field(default_factory=dict)
+    serves: Mapping[str, FillableText] = field(default_factory=dict)
 
 
 def resource_key(provider: str, contract: str, as_: str) -> str:

@@ -22,7 +22,7 @@ from gitmesh.core.model.health import HealthWatch
 from gitmesh.core.plan.compare import ContainerFingerprint
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.accepted_answers import AcceptedAnswers
-from gitmesh.host.node.consumers import ServedConsumers
+from gitmesh.host.node.consumers import ProgramInputs, ServedConsumers
 from gitmesh.host.node.home import HOME, DamagedStateError
 
 ACCEPTED = f"{HOME}/accepted"
@@ -31,6 +31,7 @@ _ANSWERS = f"{HOME}/answers.json"
 _APPLIED = f"{HOME}/applied.json"
 _HISTORIES = f"{HOME}/health.json"
 SERVED = f"{HOME}/served.json"
+PROGRAM_INPUTS = f"{HOME}/program-inputs.json"
 _PURGED = f"{HOME}/purged.json"
 _UPGRADES = f"{HOME}/upgrades.json"
 _FINAL_SOURCES = f"{HOME}/final-sources.json"
@@ -273,11 +274,22 @@ class StateStore:
         if served != self.served():
             self._save(SERVED, served)
 
+    def program_inputs(self) -> dict[str, ProgramInputs]:
+        """Load what `exec` provisioners were told about their consumers, by `resource_key`."""
+        fix = "run {remove} and `gitmesh pull`; the served names of removed consumers are then unknown"
+        return self._load_if_exists(PROGRAM_INPUTS, dict[str, ProgramInputs], fix) or {}
+
+    def save_program_inputs(self, inputs: Mapping[str, ProgramInputs]) -> None:
+        if inputs != self.program_inputs():
+            self._save(PROGRAM_INPUTS, inputs)
+
     def rename_node(self, old: str, new: str) -> None:
         """Replace the node's name in the served consumers and accepted answers.
 
         Applied assignments keep their old ids until the renamed assignments take over.
         """
+        inputs = self.program_inputs()  # a served name may contain the node's name, and must not change
+        self.save_program_inputs({key.replace(f"@{old}/", f"@{new}/"): each for key, each in inputs.items()})
         for path in (SERVED, _ANSWERS):
             if self._root.exists(path):
                 text = self._root.read(path).decode()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration, ProvisionSpec
@@ -15,6 +15,7 @@ from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.host.adapters.base import (
     IDENTITY,
     REPLACED_DATABASE,
+    UNKNOWN_VALUE,
     Adapter,
     Backend,
     BackendDownError,
@@ -24,8 +25,15 @@ from gitmesh.host.adapters.base import (
     RejectedError,
 )
 from gitmesh.host.fill.holes import SecretValue
-from gitmesh.host.node.consumers import ServedConsumers, ServedRequirement, declared_keys, resource_key
+from gitmesh.host.node.consumers import (
+    ProgramInputs,
+    ServedConsumers,
+    ServedRequirement,
+    declared_keys,
+    resource_key,
+)
 from gitmesh.host.providers.backends import adapter_of, backend_of, describe_backend, is_same_backend
+from gitmesh.host.providers.program_inputs import with_stored_inputs
 from gitmesh.host.providers.provision import ProvisionResult
 from gitmesh.host.runtimes.container_exec import AssignmentShellOpener
 from gitmesh.trust.documents import Deploy
@@ -41,6 +49,10 @@ _MANUAL_REMOVAL = {
     "HDEL gitmesh:databases {0}; SREM gitmesh:exclusive {0}",
 }
 """Manual removal commands for a resource that has no orphan record, given its identity and name."""
+_UNKNOWN_VALUES = (
+    "; this node does not know all values that the consumer was served: withdraw any purge request with "
+    "`gitmesh purge ID --done`, deploy the consumer again, then remove it"
+)
 
 
 class Deprovisioner(Struct, frozen=True):
@@ -54,6 +66,7 @@ class Deprovisioner(Struct, frozen=True):
     down: Collection[str] = ()
     """The providers whose server is not running."""
     deploy: Deploy | None = None
+    inputs: Mapping[str, ProgramInputs] = field(default_factory=dict)
 
     def clean_up(self, before: ServedConsumers, seq: int, stopped: StopCheck) -> ServedConsumers:
         """Clean up removed consumers as of deploy `seq`, and return the consumer records to store.
@@ -186,6 +199,9 @@ class Deprovisioner(Struct, frozen=True):
         provision = None if spec is None else spec.provides.get(contract)
         if spec is None or provision is None or _is_still_served(spec, provision, consumer.as_):
             return True
+        if provision.adapter == "exec":
+            stored = self.inputs.get(resource_key(provider, contract, consumer.as_), ProgramInputs())
+            consumer = with_stored_inputs(consumer, provision, stored)
         try:
             adapter = adapter_of(provision, self.enter)
             backend = backend_of(
@@ -206,7 +222,9 @@ class Deprovisioner(Struct, frozen=True):
         except BackendDownError:
             self.provided.waiting.append(Dependency(provider, describe_backend(provision), consumer.to))
         except (BackendTimeoutError, RejectedError) as error:
-            self.provided.failed.append((provider, f"has not {description}: {error}"))
+            values = (*consumer.asks.values(), *consumer.serves.values())
+            hint = _UNKNOWN_VALUES if UNKNOWN_VALUE in values else ""
+            self.provided.failed.append((provider, f"has not {description}: {error}{hint}"))
         else:
             self.provided.changes.append(f"{provider}: {description}")
             return True

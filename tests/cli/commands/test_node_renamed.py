@@ -12,7 +12,7 @@ from click.testing import Result
 
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_KEY
 from gitmesh.fsops import RootDir
-from gitmesh.host.node.consumers import ServedConsumers, ServedRequirement
+from gitmesh.host.node.consumers import ProgramInputs, ServedConsumers, ServedRequirement
 from gitmesh.host.node.home import HOME, apply_lock
 from gitmesh.host.node.installation import NODE_FILE, read_installation
 from gitmesh.host.node.state import StateStore
@@ -51,8 +51,11 @@ def test_node_and_status_suggest_enrol_renamed(tmp_path: Path) -> None:
             "db@athens-2/database/app": ServedRequirement("app@athens-2.database", "made"),
         }
         StateStore(root).save_served(ServedConsumers(served))
+        inputs = ProgramInputs("made", serves={"mailbox": "app@athens"})
+        StateStore(root).save_program_inputs({"db@athens/database/app": inputs})
         told = gitmesh("enrol", "corinth", "--renamed", "--root", world.root("athens"))
         assert told.exit_code == 0, told.output
+        assert StateStore(root).program_inputs() == {"db@corinth/database/app": inputs}
         now = StateStore(root).served().consumers
         assert now.keys() == {"db@corinth/database/app", "db@athens-2/database/app"}, (
             "it knows whom it served"

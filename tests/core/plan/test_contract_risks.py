@@ -36,6 +36,10 @@ WITH_SITE = merged(fields(site={"type": "string"}), reads("site"))
 SERVED, ANSWERED = (
     merged(WITH_SITE, provision(**each)) for each in ({"serves": {"site": "a"}}, {"answers": ["site"]})
 )
+PROGRAM = WITH_SITE | provision(
+    serves={"site": "a"},
+    provisioner={"adapter": "exec", "at": None, "in": "server", "command": ["provision"]},
+)
 CASES = {
     "longer secret": ({}, LONGER, ("secret-outdated", ROTATE_ALL)),
     "shorter secret": (LONGER, fields(password={"minLength": 8}), None),
@@ -81,6 +85,13 @@ CASES = {
         renamed_site("b"),
         ("field-changed", "site"),
     ),
+    "renamed for a program": (PROGRAM, renamed_site("a"), ("field-changed", "serves/site")),
+    "renamed with the old name": (
+        PROGRAM,
+        renamed_site("a") | fields(site={"derived": "{place}"}, place={"type": "string"}),
+        None,
+    ),
+    "ask of a program": (PROGRAM, {CONTRACT: {"asks": None}}, ("field-changed", "asks/size")),
     "ask default": ({}, {CONTRACT: {"asks": {"size": {"default": 2}}}}, ("field-changed", "size")),
     "overridden default": (
         {APP: {"requires": {"database": {"size": 3}}}},

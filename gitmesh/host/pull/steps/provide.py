@@ -23,6 +23,7 @@ from gitmesh.host.providers.deprovision import Deprovisioner
 from gitmesh.host.providers.git_access import grant_accounts
 from gitmesh.host.providers.observation import CHECKED_CONSUMERS
 from gitmesh.host.providers.peer_reports import PeerReports
+from gitmesh.host.providers.program_inputs import with_declared_inputs
 from gitmesh.host.providers.provision import PreviousProvision, ProvisionResult
 from gitmesh.host.providers.served_consumers import with_new_consumers
 from gitmesh.host.providers.sign_in import TESTED_FIELDS, sign_in_all
@@ -103,6 +104,8 @@ def _reconcile_consumers(
     running, enter = applied.summary.running, applied.runtime.enter
     known = node.state.served()
     served = replace(known, consumers=with_new_consumers(declaration, running, known.consumers))
+    inputs = with_declared_inputs(node.state.program_inputs(), declaration, served.consumers)
+    node.state.save_program_inputs(inputs)
     node.state.save_served(served)
     checked = load_shortcut(node.root.path / CHECKED_CONSUMERS, set[str]) or set()
     before = replace(before, served=served.consumers, checked=checked)
@@ -134,8 +137,11 @@ def _reconcile_consumers(
         root=root,
         down=down | (provision_result.unreachable - provision_result.unfinished),
         deploy=verified.deploy,
+        inputs=inputs,
     )
     node.state.save_served(deprovisioner.clean_up(served, verified.deploy.seq, reports.has_stopped))
+    provisioned = {**served.consumers, **provision_result.served}
+    node.state.save_program_inputs(with_declared_inputs(inputs, declaration, provisioned))
     return provision_result
 
 
