@@ -100,6 +100,48 @@ def test_a_faulty_program_is_refused_at_its_step(data, step, old, new):
 
 
 @pytest.mark.integration
+@pytest.mark.parametrize(
+    ("step", "old", "new"),
+    [
+        ("remove", "remove) ;;", 'remove) rm -f "$data"/tokens/* ;;'),
+        ("purge", 'purge) rm -rf "$space"', 'purge) rm -rf "$data/spaces"'),
+        ("purge", 'purge) rm -rf "$space"', 'purge) rm -rf "$space"*'),
+    ],
+)
+def test_harming_another_consumer_is_refused(data, step, old, new):
+    result = lint(catalogue(data, (SCRIPT, old, new)), *RUN, code=3)
+    assert result["provisioner"][-1] == {"contract": "ticket", "step": step, "passed": False}
+    assert not list(data.glob("*/*"))
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("edits", "values"),
+    [
+        ([], ("--value", "space=mine")),
+        (
+            [
+                (CONTRACT, "fields:", "asks: {name: {type: string, default: a}}\nunique: [name]\nfields:"),
+                (SCRIPT, "serves/space", "asks/name"),
+            ],
+            (),
+        ),
+        (
+            [
+                (CONTRACT, "  space: {", "  space: {type: string, derived: '{room}'}\n  room: {"),
+                (MODULE, " space: ", " room: "),
+            ],
+            (),
+        ),
+    ],
+    ids=["given", "unique", "renamed"],
+)
+def test_each_consumer_gets_its_own_name(data, edits, values):
+    lint(catalogue(data, *edits), *RUN, *values)
+    assert not list(data.glob("*/*"))
+
+
+@pytest.mark.integration
 @pytest.mark.parametrize(("check", "code", "kind"), [("none", 0, "warnings"), ("redis", 3, "refusals")])
 def test_ignoring_begins_is_refused_if_consumers_have_data(data, check, code, kind):
     edits = (SCRIPT, '[ "$(cat "$input/begins")" = yes ]', "true"), (CONTRACT, "none", check)

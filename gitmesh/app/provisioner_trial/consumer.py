@@ -7,11 +7,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from gitmesh.app.errors import UsageError
+from gitmesh.core.contract.compatibility import provisioner_fields
 from gitmesh.core.contract.values import check_value
 from gitmesh.core.model.declaration import ConsumerSpec
 from gitmesh.core.model.identity import dns_label
-from gitmesh.core.model.mesh import Contract, ContractParameter, Json, Module, Provision
-from gitmesh.core.model.reference import Ref
+from gitmesh.core.model.mesh import Contract, ContractParameter, Json, Module, Provision, Schema
+from gitmesh.core.model.reference import Ref, references
 
 NODE = "lint"
 ADDRESS = "127.0.0.1"
@@ -28,6 +29,7 @@ def declare_consumer(
         pieces = [each if isinstance(each, str) else _read(module, each, identity, asks) for each in text]
         if name in values or None not in pieces:
             serves[name] = values.get(name, "".join(map(str, pieces)))
+    sources = provisioner_fields(contract, provision)
     fields = {name: contract.fields[name] for name in provision.answers}
     return ConsumerSpec(
         to=to,
@@ -35,11 +37,31 @@ def declare_consumer(
         node=NODE,
         address=ADDRESS,
         asks=asks,
-        serves=serves,
+        serves={name: serves[source] for name, source in sources.items() if source in serves},
         secret=to if credential is not None and credential.secret not in provision.serves else None,
         answers=provision.answers,
         answer_schemas={name: each.schema for name, each in fields.items() if not each.secret},
     )
+
+
+def neighbour_values(provision: Provision, contract: Contract, values: Mapping[str, str]) -> dict[str, str]:
+    """Return the `values` for a second consumer, with others for those that no two consumers would share."""
+    varied = dict(values)
+    for name in contract.unique:
+        ask = contract.asks[name]
+        varied[name] = _other_value(ask.schema, _ask_value(name, ask, values.get(name)))
+    for name in values.keys() & provision.serves.keys():
+        if any(ref.requirement == "consumer" for ref in references(provision.serves[name])):
+            varied[name] = _other_value(contract.fields[name].schema, values[name])
+    return varied
+
+
+def _other_value(schema: Schema, value: Json) -> str:
+    """Return a similar value that fits the schema, or `value` if there is none, as `--value` takes it."""
+    similar = (value + 1, value - 1) if isinstance(value, int) else (f"x{value}", f"{value}x", f"{value}2")
+    candidates = (each for each in (*schema.get("enum", ()), *similar) if each != value)
+    other = next((each for each in candidates if not check_value(schema, each)), value)
+    return other if isinstance(other, str) else json.dumps(other)
 
 
 def _ask_value(name: str, ask: ContractParameter, given: str | None) -> Json:

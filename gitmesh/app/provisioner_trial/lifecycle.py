@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -16,7 +17,7 @@ from gitmesh.core.model.rotation import Phase, Slot
 from gitmesh.host.adapters.base import Backend, Consumer, Credential, RejectedError, ResourceGoneError
 from gitmesh.host.adapters.exec import EXIT_NOT_READY, EXIT_RESOURCE_GONE, Exec
 from gitmesh.host.fill.holes import SecretValue
-from gitmesh.host.providers.backends import plain_fields
+from gitmesh.host.providers.backends import declared_consumer
 from gitmesh.host.providers.provision import PreviousProvision, provide
 from gitmesh.host.runtimes.container_exec import ContainerShell
 from gitmesh.trust.secret import Secret
@@ -50,8 +51,10 @@ class ConsumerLifecycle:
             schema = contract.fields[credential.secret].schema
             self._secret = SecretSpec(_PROVIDER, credential.secret, schema, "apply", "start", logins=both)
 
-    def steps(self, *, rotates_admin: bool) -> Iterator[tuple[str, Callable[[], None]]]:
-        """Yield the steps that apply to this provision, by name."""
+    def steps(
+        self, neighbour: ConsumerLifecycle, *, rotates_admin: bool
+    ) -> Iterator[tuple[str, Callable[[], None]]]:
+        """Yield the steps that apply to this provision, by name. None may harm the `neighbour`."""
         yield "create", self._create
         if not self._issues():
             yield "repeat", self._repeat
@@ -59,11 +62,11 @@ class ConsumerLifecycle:
             yield "rotate", self._rotate
         if rotates_admin:
             yield "rotate-admin", self._rotate_admin
-        yield "remove", self._remove
-        yield "purge", self._purge
+        yield "remove", partial(self._remove, neighbour)
+        yield "purge", partial(self._purge, neighbour)
 
     def delete_consumer(self) -> None:
-        Exec().purge(self._backend(), self._former_consumer())
+        Exec().purge(self._backend(), self._current_consumer())
 
     def _create(self) -> None:
         if self._secret is not None and not self._issues():
@@ -103,15 +106,20 @@ class ConsumerLifecycle:
             Exec().apply(previous, password)  # a pull repeats the change until the vault acknowledges it
             self._pull()
 
-    def _remove(self) -> None:
+    def _remove(self, neighbour: ConsumerLifecycle) -> None:
+        neighbour._create()  # only now, so that a fault of an earlier step is not taken for one of `remove`
         for _ in range(2):
-            Exec().remove(self._backend(), Consumer(self._consumer.to, self._consumer.as_))
+            Exec().remove(self._backend(), replace(self._current_consumer(), answered={}))
+        _require(neighbour._confirms(neighbour._value), "`retire` or `remove` harmed another consumer")
         if self._value is not None:
             _require(not self._confirms(self._value), "`confirm` still accepts the secret after `remove`")
             _require(self._exists(), "`remove` deleted the resource, which must stay until `purge`")
 
-    def _purge(self) -> None:
+    def _purge(self, neighbour: ConsumerLifecycle) -> None:
         self.delete_consumer()
+        is_intact = neighbour._confirms(neighbour._value) and neighbour._exists()
+        _require(is_intact, "`purge` harmed another consumer")
+        neighbour.delete_consumer()
         _require(not self._confirms(self._value), "`confirm` succeeds after `purge`")
         if self._exists():
             problem = f"after `purge`, `ensure` must exit with {EXIT_RESOURCE_GONE} if `begins` is `no`"
@@ -190,14 +198,9 @@ class ConsumerLifecycle:
             enter=lambda _: nullcontext(self._shell),
         )
 
-    def _former_consumer(self) -> Consumer:
-        """Return the little that a node still knows about an unassigned consumer."""
-        to = self._consumer.to
-        return Consumer(to, self._consumer.as_, answered=self._before.answers.get(to, {}))
-
     def _current_consumer(self) -> Consumer:
-        serves = plain_fields(self._consumer.serves)
-        return replace(self._former_consumer(), asks=self._consumer.asks, serves=serves, begins=False)
+        answered = self._before.answers.get(self._consumer.to, {})
+        return replace(declared_consumer(self._consumer), answered=answered, begins=False)
 
 
 def _require(condition: bool, problem: str) -> None:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.provisioner_trial.consumer import declare_consumer
+from gitmesh.app.provisioner_trial.consumer import declare_consumer, neighbour_values
 from gitmesh.app.provisioner_trial.lifecycle import ADMIN, ConsumerLifecycle, ProtocolBreachError
 from gitmesh.app.provisioner_trial.local_shell import local_shell
 from gitmesh.catalogue.lint import LintResult
@@ -52,14 +53,22 @@ def run_provisioners(
     given = _parse_values(values, module, [mesh.contracts[each] for each in provisioners])
     identity = f"lint_{time.time_ns() // 1000 % 10**12}"
     consumers = {
-        each: declare_consumer(module, module.provides[each], mesh.contracts[each], identity, given)
-        for each in provisioners
+        each: _declare_consumers(module, mesh.contracts[each], identity, given) for each in provisioners
     }
     trial = _ModuleTrial(module, _admin_password(admin_file), on_progress)
     for contract, provisioner in provisioners.items():
         trial.run(mesh.contracts[contract], provisioner, consumers[contract])
     warnings = (*linted.warnings, *trial.warnings)
     return replace(linted, refusals=tuple(trial.refusals), warnings=warnings), trial.steps
+
+
+def _declare_consumers(
+    module: Module, contract: Contract, identity: str, values: Mapping[str, str]
+) -> tuple[ConsumerSpec, ConsumerSpec]:
+    """Return the consumer and its neighbour, whose longer identity exposes a deletion by prefix."""
+    declare = partial(declare_consumer, module, module.provides[contract.name], contract)
+    varied = neighbour_values(module.provides[contract.name], contract, values)
+    return declare(identity, values), declare(f"{identity}0", varied)
 
 
 def _exec_provisioners(module: Module) -> dict[str, Provisioner]:
@@ -108,7 +117,7 @@ class _ModuleTrial(Struct):
     refusals: list[Refusal] = field(default_factory=list)
     warnings: list[Refusal] = field(default_factory=list)
 
-    def run(self, contract: Contract, provisioner: Provisioner, consumer: ConsumerSpec) -> None:
+    def run(self, contract: Contract, provisioner: Provisioner, consumers: Sequence[ConsumerSpec]) -> None:
         """Run one provisioner's steps until one fails."""
         container = self.module.containers[str(provisioner.options["in"])]
         admin = self.module.requires.get(provisioner.admin or "")
@@ -119,15 +128,18 @@ class _ModuleTrial(Struct):
                 login=provisioner.login,
                 admin=ADMIN if admin else None,
                 options={**provisioner.options, "command": command},
-                consumers=(consumer,),
             )
-            lifecycle = ConsumerLifecycle(contract, spec, shell, self.admin)
+            lifecycle, neighbour = (
+                ConsumerLifecycle(contract, replace(spec, consumers=(each,)), shell, self.admin)
+                for each in consumers
+            )
             rotates_admin = admin is not None and admin.takes is RotationMode.APPLY
-            for step, action in lifecycle.steps(rotates_admin=rotates_admin):
-                self.on_progress(f"{contract.name} for {consumer.as_}: {step}")
+            for step, action in lifecycle.steps(neighbour, rotates_admin=rotates_admin):
+                self.on_progress(f"{contract.name} for {consumers[0].as_}: {step}")
                 if not self._run_step(contract, step, action):
-                    with suppress(*_FAILURES):
-                        lifecycle.delete_consumer()
+                    for each in (lifecycle, neighbour):
+                        with suppress(*_FAILURES):
+                            each.delete_consumer()
                     break
         self.warnings += [self._finding(contract, each) for each in lifecycle.warnings]
 
