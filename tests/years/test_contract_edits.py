@@ -20,8 +20,8 @@ pytestmark = [pytest.mark.integration, pytest.mark.real, pytest.mark.rule("G2", 
 EDITS = int(os.environ.get("GITMESH_CONTRACT_EDITS", "4"))
 CONTRACT, PROVIDER = "contracts/postgres-database.yaml", "modules/postgres/module.yaml"
 CONSUMERS = ("modules/notes/module.yaml", "modules/tasks/module.yaml")
-HARMLESS = {"login-renamed", "secret-outdated"}
-"""The risks whose advice promises that there is no outage."""
+HARMLESS = {"login-renamed", "secret-outdated", "security-safeguard"}
+"""The risks that cause no outage, at least if their advice is followed."""
 
 
 class Definitions:

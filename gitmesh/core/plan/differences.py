@@ -31,6 +31,7 @@ _MESH_TABLES = ("nodes", "assignments", "modules", "contracts", "values", "overr
 """Compared entry by entry. Values and overrides appear in the services that they affect."""
 _MESH_HIDDEN = ("handed", "dropped-in", "broken", "written-domain")
 """The digests of supplied secrets, whose steps show a change (C10), and the loader's own notes."""
+MESH_NON_SETTINGS = (*_MESH_TABLES, *_MESH_HIDDEN)
 _DECLARED_BY_ASSIGNMENT = ("module", "node", "values", "images")
 _DECLARED_BY_CONTAINER = (
     "image", "entrypoint", "command", "env", "env-file", "files", "mounts", "publish", "health", "hostname",
@@ -162,7 +163,7 @@ def _declared_facts(spec: AssignmentSpec) -> Iterator[Fact]:
         spec, provides=provides, connects=(), guards=(), hosts={}, health_hosts={}, bring={}, stamps={},
         ran_as=(), directories=directories,
     )  # fmt: skip
-    set_by_assignment = {("", key) for key in ("as", "stopped", "outbound", "disposable")}
+    set_by_assignment = {("", key) for key in ("as", "stopped", "outbound", "disposable", "lead-only")}
     facts = (each for each in assignment_facts(own) if (each.part, each.key) not in set_by_assignment)
     return (_without_authorities(e, spec) for e in facts if (e.key, e.value) != ("container", "null"))
 
@@ -196,7 +197,7 @@ def _secret_facts(side: ServiceSide, lasting: Collection[str]) -> Iterator[Fact]
 
 
 def _mesh_facts(resolution: Resolution) -> list[Fact]:
-    facts = _settings_facts(resolution.mesh, (*_MESH_TABLES, *_MESH_HIDDEN))
+    facts = _settings_facts(resolution.mesh, MESH_NON_SETTINGS)
     for seat, holder in resolution.holders.items():
         facts.append(Fact("settings", "", f"holder of {seat}", holder, is_text=False))
     return facts
@@ -246,9 +247,13 @@ def _definition_facts(values: Mapping[str, Json]) -> Iterator[Fact]:
             yield each
 
 
+def settings_json(model: Struct, without: Collection[str]) -> dict[str, Json]:
+    """Return a model's fields, except those `without`, under the keys that its file uses."""
+    return {_KEYS_IN_FILES.get(key, key): each for key, each in _to_json(model, without).items()}
+
+
 def _settings_facts(model: Struct, without: Collection[str]) -> list[Fact]:
-    values = {_KEYS_IN_FILES.get(key, key): each for key, each in _to_json(model, without).items()}
-    facts = leaf_facts(_without_empty(values), "")
+    facts = leaf_facts(_without_empty(settings_json(model, without)), "")
     return [
         replace(each, title="model", is_text=each.key.startswith(_FREE_TEXT) or "://" in each.value)
         for each in facts

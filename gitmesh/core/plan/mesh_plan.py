@@ -31,12 +31,13 @@ from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.plan_steps import Step, Verb, sort_steps
 from gitmesh.core.model.port_range import format_ports, recorded_ranges
 from gitmesh.core.model.record import AssignmentRecord, Record
-from gitmesh.core.plan.availability import Forecast, forecast_availability
+from gitmesh.core.plan.availability import Availability, Forecast, forecast_availability
 from gitmesh.core.plan.caller_risks import caller_risks
 from gitmesh.core.plan.catalogue_risks import catalogue_risks
 from gitmesh.core.plan.contract_risks import contract_risks
 from gitmesh.core.plan.destination_risks import login_risks, taken_path_risks
 from gitmesh.core.plan.differences import Difference, find_differences
+from gitmesh.core.plan.key_risks import exception_risks, key_risks
 from gitmesh.core.plan.log_steps import days_kept, log_steps
 from gitmesh.core.plan.mesh_risks import (
     data_risks,
@@ -46,6 +47,7 @@ from gitmesh.core.plan.mesh_risks import (
     provider_risks,
     secret_read_risks,
     settings_risks,
+    shared_credential_risks,
     shared_data_risks,
     trusted_dump_risks,
     version_risks,
@@ -63,7 +65,7 @@ from gitmesh.core.plan.node_plan import (
 from gitmesh.core.plan.peer_plan import with_peer_steps
 from gitmesh.core.plan.public_changes import PublicChange, public_changes
 from gitmesh.core.plan.review import ValueChange, changed_values
-from gitmesh.core.plan.risks import PlanRisk, sort_risks
+from gitmesh.core.plan.risks import PlanRisk, RiskKind, sort_risks
 from gitmesh.core.plan.service_changes import Snapshot
 from gitmesh.core.plan.service_risks import expected_empty, service_risks
 from gitmesh.core.plan.service_sides import DeclaredPart, changed_services
@@ -251,6 +253,8 @@ def _with_review(plan: MeshPlan, before: DeclaredPart, after: DeclaredPart) -> M
         version_risks(plan.values, services),
         lost_backup_risks(old, new, services),
         secret_read_risks(old, new, services),
+        shared_credential_risks(old, services),
+        exception_risks(old.mesh, new.mesh, services),
         login_risks(old, new, services, plan.moved),
         taken_path_risks(old, new, services, plan.moved),
         caller_risks(old, new, plan.moved, plan.renamed),
@@ -261,12 +265,21 @@ def _with_review(plan: MeshPlan, before: DeclaredPart, after: DeclaredPart) -> M
         catalogue_risks(old.mesh, new.mesh),
         node_risks(old.mesh, new.mesh, plan.renamed),
     )
+    stated = list(risks)
     return replace(
         plan,
-        risks=sort_risks(risks),
-        services=tuple(summarise_service(each, rotated.get(each.id, ())) for each in services),
+        risks=sort_risks([*stated, *key_risks(old, new, services, plan.renamed, stated)]),
+        availability={**_login_forecasts(stated, after.specs), **plan.availability},
+        services=tuple(summarise_service(each, rotated.get(each.id, ()), old.mesh) for each in services),
         differences=find_differences(old, new, services, plan.renamed),
     )
+
+
+def _login_forecasts(risks: Iterable[PlanRisk], specs: Mapping[str, AssignmentSpec]) -> dict[str, Forecast]:
+    """Return the services that a new rotation mode may restart. Only the vault knows the active login."""
+    ids = {assignment_of(each.subject) for each in risks if each.kind is RiskKind.LOGIN_RENAMED}
+    running = (id_ for id_ in sorted(ids & specs.keys()) if specs[id_].containers and not specs[id_].stopped)
+    return dict.fromkeys(running, Forecast(Availability.AT_RISK, ("restarts if its login changes",)))
 
 
 def _rotations_by_reader(secrets: Iterable[SecretPlan], new: Resolution) -> dict[str, list[str]]:

@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import product
 
-from msgspec.structs import astuple
-
+from gitmesh.core.model.declaration import SecretHole, container_holes
 from gitmesh.core.model.format_versions import FIRST_RELEASE, is_strict
 from gitmesh.core.model.hosted import is_hosted_by
 from gitmesh.core.model.ids import assignment_of, node_of, renamed_id
-from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Mesh, Node, RotationMode
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.plan_steps import Step, Verb
@@ -112,6 +110,21 @@ def secret_read_risks(
             yield PlanRisk(RiskKind.SECRET_READ, id_, name, others=before.get(name, ()))
 
 
+def shared_credential_risks(old: Resolution, services: Iterable[ServiceSides]) -> Iterator[PlanRisk]:
+    """Yield each existing secret that a provider shares with all its consumers, and that a service gains."""
+    for sides in services:
+        for id_ in _shared_credentials(sides.new) - _shared_credentials(sides.old):
+            if id_ in old.secrets and old.secrets[id_].own:
+                yield PlanRisk(RiskKind.CREDENTIAL_SHARED, sides.id, id_)
+
+
+def _shared_credentials(side: ServiceSide | None) -> set[str]:
+    """Return the IDs of the secrets of the service's providers that its containers and jobs read."""
+    providers = {each.by for each in side.bindings.values() if each.by != side.assignment.id} if side else ()
+    holes = (hole for run in (side.spec.runs if side else ()) for hole in container_holes(run))
+    return {e.secret for e in holes if isinstance(e, SecretHole) and assignment_of(e.secret) in providers}
+
+
 def _supplied(side: ServiceSide | None) -> set[str]:
     return {each.handed for each in side.secrets.values() if each.handed} if side else set()
 
@@ -186,11 +199,6 @@ def settings_risks(old: Resolution, new: Resolution, renamed: Mapping[str, str])
     yield from _backup_risks(old.mesh, new.mesh)
     yield from _source_risks(old.mesh, new.mesh)
     yield from _secret_risks(old, new)
-    if old.mesh.isolation != new.mesh.isolation:
-        is_enforced = new.mesh.isolation is Isolation.ENFORCE
-        yield PlanRisk(RiskKind.ISOLATION_ON if is_enforced else RiskKind.ISOLATION_OFF, new.mesh.name)
-    if new.mesh.overview_free_text and not old.mesh.overview_free_text:
-        yield PlanRisk(RiskKind.OVERVIEW_TEXT, new.mesh.name)
     if any(is_strict(old.mesh.gitmesh, e) and not is_strict(new.mesh.gitmesh, e) for e in STRICT_CHECKS):
         yield PlanRisk(RiskKind.RULES_RELAXED, new.mesh.name, new.mesh.gitmesh or FIRST_RELEASE)
     for seat, holder in old.holders.items():
@@ -199,19 +207,8 @@ def settings_risks(old: Resolution, new: Resolution, renamed: Mapping[str, str])
 
 
 def _backup_risks(old: Mesh, new: Mesh) -> Iterator[PlanRisk]:
-    before, after = old.backup, new.backup
-    if before is None:
-        return
-    if after is None:
-        yield PlanRisk(RiskKind.BACKUPS_OFF, new.name)
-        return
-    if before.url != after.url:
-        yield PlanRisk(RiskKind.BACKUPS_MOVED, new.name, after.url, is_text=True)
-    for excluded in {*after.exclude} - {*before.exclude}:
-        yield PlanRisk(RiskKind.BACKUPS_OFF, excluded)
-    keeps_fewer = any(now < was for was, now in zip(astuple(before.keep), astuple(after.keep), strict=True))
-    if keeps_fewer or 0 < after.continuous_seconds < before.continuous_seconds:
-        yield PlanRisk(RiskKind.BACKUPS_REDUCED, new.name)
+    if old.backup and new.backup:
+        yield from (PlanRisk(RiskKind.BACKUPS_OFF, e) for e in {*new.backup.exclude} - {*old.backup.exclude})
 
 
 def _source_risks(old: Mesh, new: Mesh) -> Iterator[PlanRisk]:
@@ -266,7 +263,3 @@ def _risks_of_node(name: str, old: Node | None, new: Node | None) -> Iterator[Pl
         return
     if old.keys and new.keys and (old.keys.sign, old.keys.seal) != (new.keys.sign, new.keys.seal):
         yield PlanRisk(RiskKind.NODE_KEYS, name)
-    if new.pause and new.pause != old.pause:
-        yield PlanRisk(RiskKind.NODE_PAUSED, name, new.pause.until)
-    if old.address != new.address:
-        yield PlanRisk(RiskKind.NODE_ADDRESS, name, new.address)

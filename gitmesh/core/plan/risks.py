@@ -29,6 +29,7 @@ class RiskKind(StrEnum):
     DATA_UPGRADED = "data-upgraded"
     DATA_MOVED = "data-moved"
     SERVER_CHANGED = "server-changed"
+    RUNS_TWICE = "runs-twice"
     DATA_REUSED = "data-reused"
     TRANSFER_CANCELLED = "transfer-cancelled"
     FINAL_POINT_BLOCKED = "final-point-blocked"
@@ -36,6 +37,7 @@ class RiskKind(StrEnum):
     CONTINUOUS_OFF = "continuous-off"
     BACKUPS_REDUCED = "backups-reduced"
     BACKUPS_MOVED = "backups-moved"
+    DATA_SAFEGUARD = "data-safeguard"
 
     TRUST_CHANGED = "trust-changed"
     ROOT_SIGNERS = "root-signers"
@@ -45,8 +47,12 @@ class RiskKind(StrEnum):
     NODE_JOINS = "node-joins"
     CI_CHANGED = "ci-changed"
     FILE_UNREAD = "file-unread"
+    KEY_UNJUDGED = "key-unjudged"
+    EXCEPTION_ADDED = "exception-added"
     REVEALED = "revealed"
     SECRET_READ = "secret-read"  # noqa: S105 - not a secret
+    CREDENTIAL_SHARED = "credential-shared"
+    READERS_ADDED = "readers-added"
     LOGINS_SENT = "logins-sent"
     TLS_WEAKENED = "tls-weakened"
     AUTHORITY_TRUSTED = "authority-trusted"
@@ -81,6 +87,7 @@ class RiskKind(StrEnum):
     OVERVIEW_TEXT = "overview-text"
     ISOLATION_OFF = "isolation-off"
     RULES_RELAXED = "rules-relaxed"
+    SECURITY_SAFEGUARD = "security-safeguard"
 
     NODE_REVOKED = "node-revoked"
     NODE_PAUSED = "node-paused"
@@ -104,6 +111,7 @@ class RiskKind(StrEnum):
     ROTATION_ABANDONED = "rotation-abandoned"
     ROTATION_FORCED = "rotation-forced"
     MAX_AGE = "max-age"
+    AVAILABILITY_SAFEGUARD = "availability-safeguard"
 
     @property
     def rank(self) -> int:
@@ -117,7 +125,7 @@ class RiskKind(StrEnum):
 
 
 _RANKS = {kind: rank for rank, kind in enumerate(RiskKind)}
-UNJUDGED = frozenset({RiskKind.CI_CHANGED, RiskKind.FILE_UNREAD})
+UNJUDGED = frozenset({RiskKind.CI_CHANGED, RiskKind.FILE_UNREAD, RiskKind.KEY_UNJUDGED})
 """The changes whose effects a plan cannot see, so that they may be a risk of any category."""
 
 
@@ -125,6 +133,7 @@ class PlanRisk(Struct, frozen=True):
     """A risk to `subject`. A `detail` that `is_text` is free text, which may contain a credential.
 
     `others` are the further services that the risk concerns, such as the current readers of a secret.
+    `reason` states the consequence, if the kind is too general to imply it.
     """
 
     kind: RiskKind
@@ -132,6 +141,7 @@ class PlanRisk(Struct, frozen=True):
     detail: str = ""
     is_text: bool = False
     others: tuple[str, ...] = ()
+    reason: str = ""
 
 
 def sort_risks(risks: Iterable[PlanRisk]) -> tuple[PlanRisk, ...]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_network
 
-from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
+from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, JobSpec
 from gitmesh.core.model.exclusive_database import is_exclusive
 from gitmesh.core.model.hosted import VERIFY_FULL, HostedServer, declared_server
 from gitmesh.core.model.image_versions import repository
@@ -61,7 +61,8 @@ def service_risks(sides: ServiceSides, renamed: Mapping[str, str]) -> Iterator[P
         yield from _hosted_server_risks(id_, declared_server(old.spec) if old else None, server)
     if old is not None:
         yield from _edited_host_jobs(id_, old.spec, new.spec)
-        yield from _lost_restrictions(id_, old.spec, new.spec)
+        yield from _lost_restrictions(id_, old, new)
+        yield from _lost_lead_only(id_, old, new)
         yield from _replaced_images(id_, old.spec, new.spec)
         yield from _widened_access(id_, old, new)
         yield from _lost_availability(id_, old, new)
@@ -143,9 +144,10 @@ def _edited_host_jobs(id_: str, old: AssignmentSpec, new: AssignmentSpec) -> Ite
             yield PlanRisk(RiskKind.HOST_JOB, id_, format_command(job.spec.command), is_text=True)
 
 
-def _lost_restrictions(id_: str, old: AssignmentSpec, new: AssignmentSpec) -> Iterator[PlanRisk]:
-    for name in old.containers.keys() & new.containers.keys():
-        before, after = old.containers[name], new.containers[name]
+def _lost_restrictions(id_: str, old: ServiceSide, new: ServiceSide) -> Iterator[PlanRisk]:
+    inheriting = {name for name, job in new.spec.jobs.items() if _inherits_restrictions(job, new.spec)}
+    for name in old.runs.keys() & {*new.spec.containers, *(new.spec.jobs.keys() - inheriting)}:
+        before, after = old.runs[name], new.runs[name]
         if _user_rank(after) > _user_rank(before):
             yield PlanRisk(RiskKind.ROOT_USER, id_, name)
         kept_before, kept = (each.plain.get("keep-capabilities") for each in (before, after))
@@ -155,6 +157,22 @@ def _lost_restrictions(id_: str, old: AssignmentSpec, new: AssignmentSpec) -> It
             yield PlanRisk(RiskKind.DEFAULT_CAPABILITIES, id_, name)
         else:
             yield from (PlanRisk(RiskKind.CAPABILITIES, id_, each) for each in {*kept} - {*kept_before})
+
+
+def _inherits_restrictions(job: JobSpec, spec: AssignmentSpec) -> bool:
+    """Return whether the job has its container's user and capabilities, or runs on the host without any."""
+    runs = (job.spec, spec.containers.get(job.container or ""))
+    own, inherited = (each and (each.user, each.plain.get("keep-capabilities")) for each in runs)
+    return own == inherited or job.where == "host"
+
+
+def _lost_lead_only(id_: str, old: ServiceSide, new: ServiceSide) -> Iterator[PlanRisk]:
+    """Yield the containers that replicas start to run. A renamed one is recognised by its command."""
+    commands = [each.command for name, each in old.runs.items() if name in old.spec.lead_only]
+    for name in new.spec.containers.keys() - new.spec.lead_only if new.assignment.replicas else ():
+        is_renamed = name not in old.runs and new.runs[name].command in filter(None, commands)
+        if name in old.spec.lead_only or is_renamed:
+            yield PlanRisk(RiskKind.RUNS_TWICE, id_, name)
 
 
 def _user_rank(container: ContainerSpec) -> int:
@@ -182,10 +200,6 @@ def _replaced_images(id_: str, old: AssignmentSpec, new: AssignmentSpec) -> Iter
 
 def _widened_access(id_: str, old: ServiceSide, new: ServiceSide) -> Iterator[PlanRisk]:
     before, after = old.assignment, new.assignment
-    if before.environment != after.environment:
-        yield PlanRisk(RiskKind.ENVIRONMENT_CHANGED, id_, f"{before.environment} → {after.environment}")
-    if after.shared and not before.shared:
-        yield PlanRisk(RiskKind.ENVIRONMENT_CROSSED, id_, "every environment")
     if before.outbound is not None:
         added = ["any address"] if after.outbound is None else _added_ranges(before.outbound, after.outbound)
         yield from (PlanRisk(RiskKind.CONNECTS, id_, each) for each in added)

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from msgspec import Struct
 
 from gitmesh.core.definition.written_values import public_values
-from gitmesh.core.model.declaration import AssignmentSpec
+from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
 from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.record import Record
 from gitmesh.core.plan.compare import differing_keys
@@ -31,6 +31,11 @@ class ServiceSide(Struct, frozen=True):
     def nodes(self) -> tuple[str, ...]:
         """Return the nodes of all copies, the lead's first."""
         return self.assignment.node, *self.assignment.replicas
+
+    @property
+    def runs(self) -> dict[str, ContainerSpec]:
+        """Return the declared jobs and containers, by name."""
+        return {**{name: job.spec for name, job in self.spec.jobs.items()}, **self.spec.containers}
 
     def public_values(self) -> set[tuple[str, str]]:
         """Return (name, text) for each value that the module declares public."""

@@ -10,6 +10,7 @@ from msgspec import Struct
 from gitmesh.core.model.alerts import sends_alerts
 from gitmesh.core.model.container_settings import settings_of
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_6, can_read
+from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.reference import Text
 from gitmesh.core.model.route import has_options
 from gitmesh.core.plan.consequences import (
@@ -51,8 +52,8 @@ class ServiceSummary(Struct, frozen=True):
 
     `texts` has its free-text values by key. They are not for display: if one looks like a credential, it must
     also be masked wherever the module has inserted it. `chosen` names the variables and limits that an
-    operator sets, and `rotated` the secrets that get a new value. `public` has the texts that are declared
-    public.
+    operator sets, and `rotated` the secrets that get a new value. `public` has the texts that were declared
+    public before this change.
     """
 
     id: str
@@ -84,7 +85,7 @@ class ServiceSummary(Struct, frozen=True):
     """Whether it sends alerts, and its replicas only report the loss of its node."""
 
 
-def summarise_service(sides: ServiceSides, rotated: Iterable[str]) -> ServiceSummary:
+def summarise_service(sides: ServiceSides, rotated: Iterable[str], deployed: Mesh) -> ServiceSummary:
     present = [each for each in (sides.old, sides.new) if each is not None]
     facts = (fact for side in present for fact in operator_facts(side.reader, side.bindings))
     texts = {(each.key, each.value) for each in facts if each.is_text}
@@ -100,7 +101,7 @@ def summarise_service(sides: ServiceSides, rotated: Iterable[str]) -> ServiceSum
         was=was,
         sites=sites_of(present[-1]),
         texts=frozenset(texts),
-        public=frozenset(text for side in present for _, text in side.public_values()),
+        public=frozenset(text for side in present for text in _public_texts(side, deployed)),
         chosen=chosen,
         rotated=tuple(rotated),
         is_stopped=present[-1].spec.stopped,
@@ -116,6 +117,12 @@ def summarise_service(sides: ServiceSides, rotated: Iterable[str]) -> ServiceSum
         hosted=newly_hosted(sides),
         is_watched=new is not None and _is_watched(new),
     )
+
+
+def _public_texts(side: ServiceSide, deployed: Mesh) -> list[str]:
+    """Return the texts that are already public. A new exception unmasks nothing in its own plan."""
+    module = deployed.modules.get(side.assignment.source_module)
+    return [text for name, text in side.public_values() if module and name in module.exceptions]
 
 
 def _is_watched(side: ServiceSide) -> bool:

@@ -30,6 +30,7 @@ _SENTENCES = {
     RiskKind.DATA_UPGRADED: "the data of {} will be upgraded ({})",
     RiskKind.DATA_MOVED: "the data of {} will move, with downtime ({})",
     RiskKind.SERVER_CHANGED: "{} will use the databases on another server ({}), and copy no data",
+    RiskKind.RUNS_TWICE: "every copy of {} will run {}, which only the lead runs now",
     RiskKind.DATA_REUSED: "the existing data {} will be used again ({})",
     RiskKind.TRANSFER_CANCELLED: "the data transfer of {} will be cancelled ({})",
     RiskKind.FINAL_POINT_BLOCKED: "the final restore point of {} needs {}; remove that once the point exists",
@@ -37,6 +38,7 @@ _SENTENCES = {
     RiskKind.CONTINUOUS_OFF: "the databases on {} can lose every write since their last restore point",
     RiskKind.BACKUPS_REDUCED: "{} will keep fewer restore points, and delete the others",
     RiskKind.BACKUPS_MOVED: "{} will send its backups to {}, without the existing restore points",
+    RiskKind.DATA_SAFEGUARD: "{} will change {}",
     RiskKind.TRUST_CHANGED: "the {} will have new settings for {}, which decide what nodes accept",
     RiskKind.ROOT_SIGNERS: "the {} will let these keys replace every other key of the mesh: {}",
     RiskKind.APPROVERS: "the {} will let these keys approve any deployment: {}",
@@ -45,8 +47,14 @@ _SENTENCES = {
     RiskKind.NODE_JOINS: "a machine will join as {}, and receive the secrets of that node's services",
     RiskKind.CI_CHANGED: "the changes to {} affect what CI runs or who must review, so read them in the diff",
     RiskKind.FILE_UNREAD: "gitmesh does not read {}, so review those changes in the diff",
+    RiskKind.KEY_UNJUDGED: "{} will change {}, which gitmesh cannot judge, so review it in the diff",
+    RiskKind.EXCEPTION_ADDED: (
+        "{} will add {} to its exceptions, so checks will accept it and later plans will not mask its value"
+    ),
     RiskKind.REVEALED: "the secret {} will be revealed to {}",
     RiskKind.SECRET_READ: "{} will read the supplied secret {}",
+    RiskKind.CREDENTIAL_SHARED: "{} will read {}, which its provider shares with all consumers",
+    RiskKind.READERS_ADDED: "{} will change {}",
     RiskKind.LOGINS_SENT: "the logins and data for {} will be sent to {}",
     RiskKind.TLS_WEAKENED: "{} and its consumers will connect {}",
     RiskKind.AUTHORITY_TRUSTED: "{} and its consumers will accept server certificates from {}",
@@ -81,6 +89,7 @@ _SENTENCES = {
     RiskKind.OVERVIEW_TEXT: "the overview of {} will show settings, commands and files to all its readers",
     RiskKind.ISOLATION_OFF: "{} will no longer block undeclared connections",
     RiskKind.RULES_RELAXED: "{} will return to format {}, in which some refusals are only warnings",
+    RiskKind.SECURITY_SAFEGUARD: "{} will change {}",
     RiskKind.NODE_REVOKED: "{} will lose access to the mesh: services there keep running, but get no updates",
     RiskKind.NODE_PAUSED: "{} will apply no changes until {}",
     RiskKind.NODE_ADDRESS: "{} will be unreachable unless the machine has the address {}",
@@ -123,6 +132,7 @@ _SENTENCES = {
     RiskKind.ROTATION_ABANDONED: "the rotation of {} will be abandoned, which can restart its readers",
     RiskKind.ROTATION_FORCED: "the old value of {} will stop working, even for readers that lack the new one",
     RiskKind.MAX_AGE: "{} will rotate and restart its readers once older than {}, possibly at once",
+    RiskKind.AVAILABILITY_SAFEGUARD: "{} will change {}",
 }
 _OTHERS = {
     RiskKind.SECRET_READ: ", which is already read by {}",
@@ -161,12 +171,12 @@ class ShownRisk(Struct, frozen=True):
 
 
 def describe_risk(risk: PlanRisk, values: ValueFilter) -> str:
-    return _sentence(risk.kind, risk.subject, values.detail(risk), risk.others)
+    return _sentence(risk.kind, risk.subject, values.detail(risk), risk.others, risk.reason)
 
 
-def _sentence(kind: RiskKind, subjects: str, detail: str, others: Collection[str]) -> str:
+def _sentence(kind: RiskKind, subjects: str, detail: str, others: Collection[str], reason: str) -> str:
     ending = _OTHERS[kind].format(join_with_and(others)) if others else ""
-    return _SENTENCES[kind].format(subjects, detail) + ending
+    return _SENTENCES[kind].format(subjects, detail) + ending + (reason and f", so {reason}")
 
 
 def list_risks(plan: MeshPlan) -> list[ShownRisk]:
@@ -222,14 +232,14 @@ def risk_sentences(
     """Yield the risks. Except in the `complete` categories, `most` limits the examples of each kind."""
     for kind, risks in groupby(plan.risks, key=lambda each: each.kind):
         limit = None if kind.category in complete else most
-        subjects: dict[tuple[str, tuple[str, ...]], list[str]] = {}
+        subjects: dict[tuple[str, tuple[str, ...], str], list[str]] = {}
         for each in risks:
-            subjects.setdefault((values.detail(each), each.others), []).append(each.subject)
+            subjects.setdefault((values.detail(each), each.others, each.reason), []).append(each.subject)
         examples = list(subjects)[:limit]
-        for detail, others in examples:
-            names = subjects.pop((detail, others))
+        for detail, others, reason in examples:
+            names = subjects.pop((detail, others, reason))
             listed = join_with_and(map(quote, names), limit or len(names))
-            yield kind.category, _sentence(kind, listed, quote(detail), [*map(quote, others)])
+            yield kind.category, _sentence(kind, listed, quote(detail), [*map(quote, others)], reason)
         if rest := sum(map(len, subjects.values())):
             yield kind.category, f"{rest} more of this kind, which `gitmesh plan --verbose` lists"
     public = describe_public_changes(plan.public, quote)

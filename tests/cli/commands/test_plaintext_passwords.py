@@ -237,8 +237,10 @@ def test_plan_shows_only_the_values_that_are_declared_public(tmp_path, form):
     assert not any(each in gitmesh(*command).output for each in (sha, "v42x", "Tulip"))
     declared = "exceptions: {GIT_SHA: names the commit, CACHE_KEY: names the cache}\n"
     write_mesh(tmp_path, {"modules/gitea/module.yaml": MODULE + declared})
+    assert not any(each in gitmesh(*command).output for each in (sha, "v42x", "Tulip"))
+    git(tmp_path, "commit", "-qm", "Declare two values public", "modules/gitea/module.yaml")
     shown = gitmesh(*command).output
-    assert all(each in shown for each in (sha, "v42x", "names the cache")) and hides_passwords(shown)
+    assert all(each in shown for each in (sha, "v42x")) and hides_passwords(shown)
 
 
 def test_misspelt_declaration_is_reported(tmp_path):

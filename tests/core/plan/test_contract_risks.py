@@ -65,7 +65,6 @@ CASES = {
     "one login": (credential(rotation="in-place"), LONGER, ("only-login-outdated", ROTATE_ALL)),
     "never rotated": (credential(rotation="never"), LONGER, ("secret-stuck", "")),
     "to in place": ({}, credential(rotation="in-place"), ("login-renamed", "server@sparta")),
-    "to never": ({}, credential(rotation="never"), None),
     "check": ({}, credential(check="mariadb"), ("provisioning-changed", "credential.check")),
     "administrator": (
         {},
