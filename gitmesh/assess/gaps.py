@@ -195,12 +195,19 @@ def site_gaps(expected: Expectation, evidence: Evidence) -> Iterator[Gap]:
         probe = evidence.probes.get(id_)
         if probe is None:
             yield Gap(GapKind.SITE_UNPROBED, id_, site.url)
-        elif probe.answer is SiteAnswer.ERROR:
+        elif probe.answer is SiteAnswer.ERROR and not _has_paused_route(site.edge, id_, evidence.status):
             yield Gap(GapKind.SITE_ERROR, id_, probe.detail)
         elif probe.answer in _NOT_SERVED and expected.must_serve:
             yield Gap(GapKind.SITE_UNREACHED, id_, probe.detail)
         if probe and site.edge in states and not _edge_serves(site.edge, id_, expected, evidence):
             yield Gap(GapKind.EDGE_DOWN, site.edge, site.url)
+
+
+def _has_paused_route(edge: str, lead: str, status: MeshStatus) -> bool:
+    """Return whether a paused edge keeps an earlier route, so that its errors may not be the service's."""
+    paused = (node for node in status.nodes if node.paused)
+    copies = ((node, id_) for node in paused for id_ in node.assignments.keys() & status.copies_of(edge))
+    return any(has_routes(status, node, id_, lead) is False for node, id_ in copies)
 
 
 def _edge_serves(edge: str, lead: str, expected: Expectation, evidence: Evidence) -> bool:
