@@ -65,6 +65,10 @@ def find_scope(cache: Path, change: MergedChange, history: ServiceHistory) -> Me
         if module_of(id_) in own.with_same_hosts:
             parts[id_] -= {RevisionPart.HOSTS}
     assigned = [id_ for id_ in parts if id_ in after.assignments]
+    running = [id_ for id_ in assigned if not after.assignments[id_].stopped]
+    # Another change of the same deployment may have moved the service.
+    moved = (id_ for id_ in parts.keys() - assigned if events.get(id_) is HistoryEvent.MOVED)
+    running += sorted(id_ for id_ in moved if not new[id_].copies[id_].is_stopped)
     secrets = [id_ for id_ in parts if module_of(id_) in own.with_secrets]
     edited_nodes = {name for name, node in after.nodes.items() if _is_edited(edits, node.at.file)}
     changed_nodes = {path.split("/")[1] for path in own.paths}
@@ -81,7 +85,7 @@ def find_scope(cache: Path, change: MergedChange, history: ServiceHistory) -> Me
         ),
         nodes=sorted(edited_nodes if own.altered else edited_nodes | changed_nodes),
         images=new_images(before, after, assigned),
-        running=[id_ for id_ in assigned if not after.assignments[id_].stopped],
+        running=running,
         migrating=[id_ for id_ in assigned if _has_release_job(after, id_)],
         supplied=sorted(name for name, file in after.handed.items() if before.handed.get(name, file) != file),
         paused=next(_newly_paused(before, after), ""),
