@@ -69,6 +69,10 @@ class PushFailedError(CommandError):
     """Origin is unreachable, or rejected the push for a reason other than the protection of main."""
 
 
+class _OvertakenError(PushFailedError):
+    """The branch has commits that the clone lacks."""
+
+
 class _ProtectedError(PushFailedError):
     """The branch accepts only pull requests."""
 
@@ -225,8 +229,11 @@ def _push_with_retries(base: Base, scratch: Scratch, change: MeshChange) -> tupl
             # A later deployment of the same commit may have confirmed the end of a move.
             if not skips_fetch:
                 raise
-        except PushFailedError:
-            clone.run_git("fetch", "--quiet", "origin")
+        except PushFailedError as error:
+            fetched = clone.run_git("fetch", "--quiet", "origin")
+            if fetched.returncode and isinstance(error, _OvertakenError):
+                problem = f"origin has new commits, which could not be fetched:\n{format_git_output(fetched)}"
+                raise PushFailedError(f"{problem}\nnothing was pushed; run the command again") from None
             was_overtaken = git_output(clone.folder, "rev-parse", "--verify", upstream) != seen
             if not (was_overtaken and attempts_left > 0):
                 raise
@@ -271,7 +278,8 @@ def _push(clone: OperatorClone, commit: str, branch: str) -> str | None:
     """Push by commit ID, because the operator may add commits to a branch at any time."""
     done = clone.run_git("push", "--quiet", "origin", f"{commit}:refs/heads/{branch}")
     if done.returncode:
-        error = _ProtectedError if _PROTECTED.search(done.stderr) else PushFailedError
+        error = _OvertakenError if "(fetch first)" in done.stderr else PushFailedError
+        error = _ProtectedError if _PROTECTED.search(done.stderr) else error
         advice = "fix the problem, then run the command again"
         raise error(f"the push to origin failed:\n{format_git_output(done)}\n{advice}")
     return next(iter(_PUSH_LINK.findall(done.stderr)), None)
