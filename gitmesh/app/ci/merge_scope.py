@@ -133,7 +133,7 @@ def _own_effect(
 
 def _effect_between(old: _Revisions, new: _Revisions, paths: Collection[str]) -> _Effect:
     altered = altered_revisions(old, new)
-    with_secrets = {module_of(id_) for id_, parts in altered.items() if RevisionPart.SECRETS in parts}
+    with_secrets = {module_of(id_) for id_ in old.keys() & new.keys() if new[id_].renews_secret(old[id_])}
     with_same_hosts = {name for name in map(module_of, altered) if _hosts(old, name) == _hosts(new, name)}
     return _Effect(altered, paths, with_secrets, with_same_hosts)
 
