@@ -152,6 +152,13 @@ def choose_provider(main: Commit):
     return Request(("choose", "search", _unused_provider(main)))
 
 
+@operation("node", runs=("assign", "unassign"), weight=0.5)
+def add_or_remove_caller(main: Commit, node: str):
+    if main.caller:
+        return Request(("unassign", "caller", main.caller))
+    return Request(("assign", "caller", node)) if main.services["shop"].lead else None
+
+
 def _unused_provider(main: Commit) -> str:
     name = "seeker" if main.services["wiki"].settings.api == main.services["finder"].serves else "finder"
     return f"{name}@{main.services[name].lead}"

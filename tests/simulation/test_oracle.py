@@ -123,6 +123,21 @@ RETITLE = ("set-title", "wiki", "t1")
 CRASH = ("set-title", "wiki", "t1-crashes")
 OF_SUCCESS = [Check.STATUS_HEALTHY, Check.STATUS_FACTS, Check.HISTORY_OUTCOME, Check.CONVERGENCE]
 CASES = {
+    "caller keeps a former address": (
+        [
+            command("add-or-remove-caller", "sparta"),
+            command("move", "shop", "delphi"),
+            command("set-replicas", "shop", ["athens"]),
+        ],
+        change_started_containers(
+            lambda each: (
+                replace(each, settings=replace(each.settings, api="http://delphi:31000"))
+                if each.service == "caller"
+                else each
+            )
+        ),
+        [Check.CONVERGENCE],
+    ),
     "command ignores a setting": (
         [command(*RETITLE), *LOOK],
         with_settings(title="t0"),

@@ -196,7 +196,8 @@ def digest_inputs(resolution: Resolution) -> Inputs:
     for name, by in {(each.consumer.node, each.by) for each in resolution.bindings.values()}:
         if provider := mesh.assignments.get(by):
             links[name].add(provider.node)
-            if provider.module in coupled or by in by_routes:
+            # A service declares `http-service` only while it has a caller.
+            if provider.module in coupled or by in by_routes or by in called:
                 links[provider.node].add(name)
     guarded = {each for id_ in by_routes for each in copy_ids(mesh.assignments[id_])}
     for id_, destinations in extra_destinations(resolution.reader, resolution.replicas).items():

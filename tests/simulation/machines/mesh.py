@@ -7,6 +7,7 @@
 | `finder` on sparta | That value, and a secret that its module declares |
 | `seeker` on delphi | Another provider of `search` |
 | `blog` | A site and start-first updates. Operations add it to staging, where it can have a preview. |
+| `caller` | The address of `shop`. An operation adds it. |
 
 delphi also runs the controller, the vault and the edge.
 """
@@ -60,6 +61,17 @@ containers:
       TITLE: '${{title:value}}'
 {rest}
 """
+_CALLER = """\
+module: caller
+requires:
+  shop: {{module: http-service}}
+containers:
+  main:
+    image: {image}
+    health: {{command: ['true'], within: 20s}}
+    env:
+      API: '${{shop:url}}'
+"""
 _SHOP = """\
     files: {/token: {text: '${token:value}'}}
     update: start-first
@@ -75,6 +87,7 @@ _MODULES = {
         "    files: {/licence: {text: '${licence:value}'}}",
     ),
     "seeker": (_PROVIDER, "", ""),
+    "caller": (_CALLER, "", ""),
 }
 _ASSIGNMENTS = {
     "athens/shop": "values: {web.name: shop.example.org}\n",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from urllib.parse import urlsplit
 
 from tests.simulation.oracle.comments import PENDING, colour_of
 from tests.simulation.oracle.intent import SERVICES
@@ -23,11 +24,26 @@ def differences(ledger: Ledger, service: str) -> Iterator[Falsehood]:
         yield Falsehood("route", f"{intent.host} leads to {present.routes.get(intent.host)}")
 
 
+def _wrong_calls(ledger: Ledger) -> Iterator[Falsehood]:
+    """Yield how the caller's container fails to reach every running copy of `shop`."""
+    tip, present = ledger.main.tip, ledger.truth.present
+    callers = {each.node: each.settings.api for each in present.serving.values() if each.service == "caller"}
+    if callers.keys() != {tip.caller} - {""}:
+        yield Falsehood("containers", f"the caller runs on {sorted(callers)}")
+    copies = {each for each in present.serving.values() if each.service == "shop"}
+    for url in callers.values():
+        host, port = urlsplit(url).hostname, urlsplit(url).port
+        direct = (each for each in copies if (each.node, each.port) == (host.partition(".")[0], port))
+        if {*(direct if port else present.visit(host))} != copies:
+            yield Falsehood("address", f"the caller uses {url}")
+
+
 def unfinished_work(ledger: Ledger, comments: Mapping[int, str]) -> Iterator[Falsehood]:
     """Yield what has not converged. `comments` has each pull request's comment, by its commit's number."""
     present, tip = ledger.truth.present, ledger.main.tip
     for service in SERVICES:
         yield from differences(ledger, service)
+    yield from _wrong_calls(ledger)
     for container in present.spare:
         yield Falsehood("spare-container", f"{container} still exists")
     for host in sorted(present.routes.keys() - {each.host for each in tip.services.values()}):

@@ -65,6 +65,8 @@ class Commit:
     is_refused: bool
     paths: frozenset[str]
     """The files that it has changed."""
+    caller: str = ""
+    """The node of the service that calls `shop`, if it is assigned."""
 
 
 class Main:
@@ -91,8 +93,9 @@ class Main:
         is_refused = UNSUPPLIED in _load(head.tree["modules/seeker/module.yaml"])["requires"]
         deltas = head.parents[0].tree.diff_to_tree(head.tree).deltas
         paths = frozenset(each.new_file.path for each in deltas)
+        caller = next((each.name for each in head.tree["assignments"] if "caller.yaml" in each), "")
         commit = Commit(
-            str(head.id), len(self.commits), moment, services, frozenset(paused), is_refused, paths
+            str(head.id), len(self.commits), moment, services, frozenset(paused), is_refused, paths, caller
         )
         self.commits.append(commit)
         return self.tip
