@@ -8,7 +8,6 @@ from functools import partial
 from msgspec.structs import replace
 
 from gitmesh.core.definition.checker import suggest
-from gitmesh.core.definition.reads import literal_value
 from gitmesh.core.definition.unused import contract_fields_read
 from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.http_service import HTTP_SERVICE, SERVICE_ASK, http_port, is_service_contract
@@ -35,7 +34,8 @@ def choose_service(
         caller, recorded = replace(caller, pins=pins), None
     pin = caller.pins.get(requirement.name)
     lasting = [each for each in map(mesh.assignments.__getitem__, offers) if not each.disposable]
-    wanted = str(literal_value(requirement.asks.get(SERVICE_ASK)) or requirement.name)
+    written = requirement.asks.get(SERVICE_ASK)  # a reference stays as written, and so names no service
+    wanted = "".join(map(str, written)) if written and isinstance(written, tuple) else requirement.name
     eligible = [each.id for each in _services_named(wanted, caller.environment, lasting)]
     if pin and pin in offers and (caller.disposable or not mesh.assignments[pin].disposable):
         eligible = sorted({*eligible, pin})

@@ -25,7 +25,8 @@ from gitmesh.core.data.unassigned import is_same_path
 from gitmesh.core.model.database_images import POSTGRESQL, database_or_mirror
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, V0_4, can_read
 from gitmesh.core.model.hosted import is_hosted_by
-from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.http_service import is_service_contract
+from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import compare_versions
 from gitmesh.core.model.mesh import Assignment, Mesh, RestoreRequest
@@ -326,9 +327,7 @@ class _TransferPlanner:
         holds, followers = spec.holds, set()
         relaying: tuple[str, ...] = ()
         if spec.writer not in ("", spec.assignment) and spec.assignment in self.entries:
-            consumers = (
-                id_ for id_, each in self.entries.items() if spec.assignment in each.providers.values()
-            )
+            consumers = (id_ for id_ in self.entries if self._awaits_move(id_, spec.assignment))
             holds = tuple(sorted(self._copies_of({*consumers} - {spec.assignment})))
             followers = {*holds, *self._copies_of(self.entries[spec.assignment].providers.values())}
             relaying = self.before.of(spec.assignment).forwarded_by or ()
@@ -340,6 +339,17 @@ class _TransferPlanner:
         names = sorted({*spec.nodes, *spec.data_nodes, *map(node_of, (*followers, *replicas)), *relaying})
         nodes = {name: each for name in names if (each := self._participant(name))}
         return replace(spec, holds=holds, nodes=nodes, replicas=replicas)
+
+    def _awaits_move(self, id_: str, provider: str) -> bool:
+        """Return whether a consumer must stay as it is. A caller that moves too would be down meanwhile."""
+        entry = self.entries[id_]
+        names = [name for name, each in entry.providers.items() if each == provider]
+        if not (names and (entry.moving or entry.data_at or entry.transferring)):
+            return bool(names)
+        requires = self.mesh.modules[module_of(id_)].requires
+        return not all(
+            each in requires and is_service_contract(self.mesh, requires[each].contract) for each in names
+        )
 
     def _copies_of(self, ids: Collection[str]) -> set[str]:
         return {each for id_ in ids for each in copy_ids(self.mesh.assignments[id_])}

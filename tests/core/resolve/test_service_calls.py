@@ -19,6 +19,7 @@ from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.cache import Cache
 from tests.cli.small_mesh import FILES as SMALL
+from tests.core.random_edits import node_file
 
 pytestmark = pytest.mark.rule("B27")
 API, FRONT = "assignments/sparta/api.yaml", "assignments/athens/front.yaml"
@@ -136,6 +137,9 @@ def test_ask_or_pin_names_a_service_other_than_the_requirement():
     for changes in {FRONT_MODULE: caller(service="blog")}, {FRONT: {"pins": {"api": "blog@athens"}}}:
         assert resolved(changes).bindings["front@athens", "api"].by == "blog@athens"
     resolved({FRONT_MODULE: caller(calls="billing")}, refused=[Code.NO_PROVIDER])
+    indirect = caller(service="${name:value}")
+    indirect["requires"]["name"] = {"operator": {"type": "string"}, "default": "blog"}
+    resolved({FRONT_MODULE: indirect}, refused=[Code.NO_PROVIDER])
     resolved({FRONT: {"pins": {"api": "gitmesh-vault@athens"}}}, refused=[Code.PIN_BAD])
 
 
@@ -163,6 +167,22 @@ def test_caller_follows_a_move():
     assert paths(new) == [Destination("delphi", 31000, "tcp", "api")]
     assert "front@athens" in restarted(old, new)
     assert not risks(old, new, RiskKind.CONNECTS) and not risks(old, new, RiskKind.ADDRESS_GONE)
+
+
+def with_data(document):
+    web = document["containers"]["web"] | {"update": "stop-first", "mounts": {"/data": "data"}}
+    requires = document["requires"] | {"data": {"host": "directory"}}
+    return document | {"requires": requires, "containers": {"web": web}}
+
+
+@pytest.mark.parametrize(("front_node", "holds"), [("athens", ("front@athens",)), ("sparta", ())])
+def test_caller_keeps_the_old_address_while_data_is_copied_unless_it_moves_too(front_node, holds):
+    nodes = {f"nodes/{name}.yaml": node_file(10 + n) for n, name in enumerate(("athens", "sparta", "delphi"))}
+    base = nodes | {path: with_data(FILES[path]) for path in (API_MODULE, FRONT_MODULE)}
+    moves = {API: None, FRONT: None, "assignments/delphi/api.yaml": FILES[API]}
+    moves[f"assignments/{front_node}/front.yaml"] = FILES[FRONT]
+    transfers = resolved(base | moves, resolved(base).record).record.transfers.values()
+    assert [each.spec.holds for each in transfers if each.spec.assignment == "api@delphi"] == [holds]
 
 
 def test_service_in_use_cannot_be_removed():
