@@ -154,8 +154,8 @@ def choose_provider(main: Commit):
 
 @operation("node", runs=("assign", "unassign"), weight=0.5)
 def add_or_remove_caller(main: Commit, node: str):
-    if main.caller:
-        return Request(("unassign", "caller", main.caller))
+    if main.callers:
+        return Request(("unassign", "caller", main.callers[0]))
     return Request(("assign", "caller", node)) if main.services["shop"].lead else None
 
 

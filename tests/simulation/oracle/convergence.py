@@ -28,7 +28,7 @@ def _wrong_calls(ledger: Ledger) -> Iterator[Falsehood]:
     """Yield how the caller's container fails to reach every running copy of `shop`."""
     tip, present = ledger.main.tip, ledger.truth.present
     callers = {each.node: each.settings.api for each in present.serving.values() if each.service == "caller"}
-    if callers.keys() != {tip.caller} - {""}:
+    if callers.keys() != {*tip.callers}:
         yield Falsehood("containers", f"the caller runs on {sorted(callers)}")
     copies = {each for each in present.serving.values() if each.service == "shop"}
     for url in callers.values():

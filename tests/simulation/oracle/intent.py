@@ -65,8 +65,8 @@ class Commit:
     is_refused: bool
     paths: frozenset[str]
     """The files that it has changed."""
-    caller: str = ""
-    """The node of the service that calls `shop`, if it is assigned."""
+    callers: tuple[str, ...] = ()
+    """The nodes that run the service which calls `shop`."""
 
 
 class Main:
@@ -93,9 +93,9 @@ class Main:
         is_refused = UNSUPPLIED in _load(head.tree["modules/seeker/module.yaml"])["requires"]
         deltas = head.parents[0].tree.diff_to_tree(head.tree).deltas
         paths = frozenset(each.new_file.path for each in deltas)
-        caller = next((each.name for each in head.tree["assignments"] if "caller.yaml" in each), "")
+        callers = tuple(each.name for each in head.tree["assignments"] if "caller.yaml" in each)
         commit = Commit(
-            str(head.id), len(self.commits), moment, services, frozenset(paused), is_refused, paths, caller
+            str(head.id), len(self.commits), moment, services, frozenset(paused), is_refused, paths, callers
         )
         self.commits.append(commit)
         return self.tip
