@@ -1,11 +1,12 @@
-"""Find the services that gain access to another service, and those that lose its address."""
+"""Find the services that gain access to another service, and those that a change of its address affects."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
-from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.ids import module_of, renamed_id
 from gitmesh.core.model.isolation import ServiceTarget, parse_target
+from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.plan.risks import PlanRisk, RiskKind
 from gitmesh.core.resolve.connections import extra_destinations
 from gitmesh.core.resolve.resolver import Resolution
@@ -15,8 +16,11 @@ from gitmesh.core.resolve.service_calls import service_calls
 def caller_risks(
     old: Resolution, new: Resolution, moved: Mapping[str, str], renamed: Mapping[str, str]
 ) -> Iterator[PlanRisk]:
-    """Yield both kinds of risk. `moved` maps old assignment IDs to new ones, and `renamed` old nodes."""
+    """Yield the risks. `moved` maps old assignment IDs to new ones, and `renamed` old nodes."""
     yield from _new_call_risks(old, new, moved)
+    yield from _moved_service_risks(
+        new, {id_ for was, id_ in moved.items() if renamed_id(was, renamed) != id_}
+    )
     for service, callers in _callers_of_lost_addresses(old, new, moved, renamed).items():
         yield PlanRisk(RiskKind.ADDRESS_GONE, service, others=tuple(sorted(callers)))
 
@@ -34,6 +38,16 @@ def _new_call_risks(old: Resolution, new: Resolution, moved: Mapping[str, str]) 
         is_inherited = any(module_of(id_) == template and by == service.id for id_, by in known)
         if not ((caller.id, service.id) in known or is_inherited or is_between_previews):
             yield PlanRisk(RiskKind.CONNECTS, caller.id, service.id)
+
+
+def _moved_service_risks(new: Resolution, moved: Collection[str]) -> Iterator[PlanRisk]:
+    """Yield the services whose calls fail until they have restarted. Replicas keep answering."""
+    callers: dict[str, set[str]] = {}
+    for call in service_calls(new.mesh, new.bindings):
+        if call.by in moved and not (call.consumer.stopped or new.mesh.assignments[call.by].replicas):
+            callers.setdefault(call.by, set()).add(call.consumer.id)
+    for service, ids in callers.items():
+        yield PlanRisk(RiskKind.PROVIDER_INTERRUPTED, service, first_and_more(sorted(ids), 6))
 
 
 def _callers_of_lost_addresses(

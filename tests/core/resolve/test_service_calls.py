@@ -166,6 +166,7 @@ def test_caller_follows_a_move():
     assert address(new) == "http://delphi.hellas.internal:31000"
     assert paths(new) == [Destination("delphi", 31000, "tcp", "api")]
     assert "front@athens" in restarted(old, new)
+    assert risks(old, new, RiskKind.PROVIDER_INTERRUPTED) == [("api@delphi", "front@athens", ())]
     assert not risks(old, new, RiskKind.CONNECTS) and not risks(old, new, RiskKind.ADDRESS_GONE)
 
 
