@@ -13,16 +13,19 @@ from gitmesh.core.model.mesh import PRODUCTION, Mesh
 from gitmesh.core.model.wording import first_and_more
 
 
-def with_called_services(mesh: Mesh, options: ImageOptions, written: Collection[str] = ()) -> ImageOptions:
-    """Return the options with the name that each service has in every environment. Raises UsageError.
+def with_called_services(
+    mesh: Mesh, options: ImageOptions, environment: str | None, written: Collection[str] = ()
+) -> ImageOptions:
+    """Return the options with `api` for a staging caller's `api-staging`, so that all environments fit.
 
-    The module already calls the `written` names, whose services may have been renamed since.
+    `environment` is the caller's, or None for a new instance. Its module already calls the `written` names,
+    whose services may have been renamed since. Raises UsageError.
     """
     names = {each: each for each in written}
     for each in mesh.assignments.values() if options.services else ():
         if each.module in mesh.modules and not each.disposable and provision_of(mesh, each, HTTP_SERVICE):
-            suffix = "" if each.environment == PRODUCTION else f"-{each.environment}"
-            general = each.module.removesuffix(suffix)
+            is_alike = each.environment != PRODUCTION and environment in (None, each.environment)
+            general = each.module.removesuffix(f"-{each.environment}") if is_alike else each.module
             names |= {general: general, each.module: general}
     for typed in options.services:
         if typed not in names:

@@ -54,6 +54,7 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
     name: str
     source: str
     node: str | None
+    environment: str
     head: Checkout
     tree: Checkout
     listener: DraftListener
@@ -159,7 +160,7 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
         return seen
 
     def _settings(self, image: str, seen: RemoteImage, prompter: ImagePrompter | None) -> ImageSettings:
-        options = with_called_services(self.head.mesh, self.request.options)
+        options = with_called_services(self.head.mesh, self.request.options, self.environment)
         settings = decide_settings(image, seen, options, prompter)
         unmapped = module_document(self.source, image, settings, key_gate(self.head))
         return with_mappings(settings, parse_mappings(options.mappings), self.head, unmapped)

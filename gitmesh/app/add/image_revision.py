@@ -66,7 +66,8 @@ class ExistingModule(Struct, frozen=True, kw_only=True):
         """Return the change that the options need. `seen` is None before the build. Raises UsageError."""
         path, written = self._definition()
         current = written_settings(written, self.container)
-        options = with_called_services(self.checkout.mesh, options, current.services)
+        environment = next((each.environment for each in self.checkout.assignments_of(self.service)), None)
+        options = with_called_services(self.checkout.mesh, options, environment, current.services)
         wanted = revise_settings(current, options, seen or RemoteImage(digest=""))
         if seen and (undecided := undecided_volumes(wanted, seen)):
             keep = " ".join(f"--volume {each}" for each in undecided)
@@ -156,7 +157,10 @@ def _with_requirements(written: Mapping[str, Json], generated: Mapping[str, Json
 def _without_variables(generated: dict[str, Json], names: Collection[str]) -> dict[str, Json]:
     """Return the module without usual variables that the operator has deleted, so that they count as new."""
     main, absent = next(iter(generated["containers"])), dict.fromkeys(names)
-    patch = {"containers": {main: {"env": absent, "env-file": {"env": absent}}}}
+    sections = {"env": absent, "env-file": {"env": absent}}
+    patch = {
+        "containers": {main: {key: sections[key] for key in sections if key in generated["containers"][main]}}
+    }
     patched: dict[str, Json] = merge_patch(generated, patch)
     return patched
 

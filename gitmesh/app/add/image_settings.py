@@ -24,6 +24,7 @@ from gitmesh.composefile.common.image_defaults import (
     startup_seconds,
 )
 from gitmesh.composefile.common.module_schema import schema_problem
+from gitmesh.core.model.ids import NAME
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.paths import is_at_or_below
@@ -104,6 +105,11 @@ def check_options(options: ImageOptions) -> None:
     if not all(map(_DATABASE_NAME.fullmatch, options.databases)):
         raise UsageError(
             "a further database needs a name of up to 16 characters (a-z, 0-9), as in --with postgres/cache"
+        )
+    if not all(re.fullmatch(NAME, each) for each in options.services):
+        raise UsageError(
+            "--with service/NAME expects a service's name, as in --with service/api\n"
+            "to choose among its nodes, also pass --pin api=api@NODE"
         )
     parse_mappings(options.mappings)
     _split_command("--release-command", options.release_command)

@@ -48,7 +48,7 @@ from gitmesh.app.workspace.git_advice import require_current_history, switch_to_
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.expectation import SiteAnswer, SiteProbe
 from gitmesh.core.model.ids import assignment_path, node_of
-from gitmesh.core.model.mesh import Node
+from gitmesh.core.model.mesh import PRODUCTION, Node
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
 from gitmesh.text.safe import safe
 from gitmesh.trust.secret import Secret
@@ -236,6 +236,7 @@ def _image_addition(image: ImageRequest, addition: Addition, node: str | None) -
         name=addition.name,
         source=addition.source,
         node=node,
+        environment=addition.wishes.environment or PRODUCTION,
         head=addition.head,
         tree=addition.tree,
         listener=addition.listener,

@@ -44,6 +44,7 @@ from gitmesh.app.workspace.arguments import (
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.shipped import reads_current_definitions
 from gitmesh.core.model.container_settings import setting_key, settings_of
+from gitmesh.core.model.http_service import is_service_contract
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module
@@ -169,6 +170,8 @@ def _provider_change_hint(mesh: Mesh, consumer: str, name: str) -> str:
         return "needs the vault, which can be moved but not removed (see `gitmesh help recover-vault`)"
     if requirement is not None and requirement.seat is not None:
         return f"give the seat `{requirement.seat}` to another assignment"
+    if requirement is not None and is_service_contract(mesh, requirement.contract):
+        return f"delete `{name}` from {requirement.at.file}, and its pin"
     pin, assignment = f"gitmesh pin {consumer} {name} PROVIDER", mesh.assignments[consumer]
     if assignment.spread is not None:
         return f"{pin}  # or: git rm {assignment.at.file}"

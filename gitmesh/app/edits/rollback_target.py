@@ -456,5 +456,5 @@ def _no_earlier_error(service: Assignment) -> RefusedError:
     )
     return RefusedError(
         f"{service.id} has no earlier deployed configuration\n"
-        f"to undo an addition, a rename or a stop, use `gitmesh remove`, `rename` or `resume`{shared}"
+        f"to undo an addition, a rename or a stop, use `gitmesh remove`, `move` or `resume`{shared}"
     )

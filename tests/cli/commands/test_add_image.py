@@ -179,6 +179,9 @@ def test_one_option_connects_an_application_to_a_private_service_in_each_environ
     assignments = open_mesh(mesh.mesh).mesh.assignments
     pins = [assignments[f"{each}@athens"].pins["web-service"] for each in ("shop", "shop-staging")]
     assert pins == ["web@athens", "web-staging@athens"]
+    for mistake, code in ("service/web-staging", 3), ("service/web@athens", 2), ("service", 2):
+        add(mesh, SHOP, "--name", "kiosk", "--with", mistake, *ON_ATHENS, code=code)
+    assert_unchanged(mesh, "Add shop-staging@athens")
 
 
 def test_mapped_secret_goes_into_the_env_file_and_a_mistaken_mapping_writes_nothing(mesh, registry):
