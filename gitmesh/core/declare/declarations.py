@@ -88,6 +88,7 @@ from gitmesh.core.model.mesh import (
 )
 from gitmesh.core.model.network import with_network
 from gitmesh.core.model.record import AssignmentRecord, DataOrigin, Orphan, Record
+from gitmesh.core.model.reference import references
 from gitmesh.core.model.remotes import RemotesSpec, key_roles
 from gitmesh.core.model.replicas import lead_of
 from gitmesh.core.model.route import HEALTH_PATHS, LEAD_REVOKED, SERVICE_STOPPED, START_FIRST_PORTS
@@ -496,12 +497,15 @@ def _build_provision_spec(
     if server := hosted_server(resolution.mesh, resolution.bindings, assignment.id, provision.contract):
         options = {HOSTED: encode(server)}
         return replace(spec, address=server.host, port=server.port, login=server.login, options=options)
-    if provisioner.adapter == "exec" and not consumers and can_read(resolution.formats, V0_7):
-        retained = (*resolution.record.orphans.values(), *resolution.record.purging.values())
-        if spec.purged or any(each.where == assignment.id for each in retained):
-            contract = resolution.mesh.contracts[provision.contract]
-            served = provisioner_fields(contract, provision)
-            return replace(spec, ask_names=(*sorted(contract.asks),), served_names=(*sorted(served),))
+    if provisioner.adapter == "exec" and can_read(resolution.formats, V0_7):
+        contract = resolution.mesh.contracts[provision.contract]
+        inputs = {f"asks/{name}": name in contract.unique for name in contract.asks} | {
+            f"serves/{name}": any(
+                ref.requirement == "consumer" for ref in references(provision.serves[field])
+            )
+            for name, field in provisioner_fields(contract, provision).items()
+        }
+        return replace(spec, inputs=inputs)
     return spec
 
 

@@ -391,9 +391,8 @@ class ProvisionSpec(Struct, frozen=True):
     """Like `left`, for consumers whose data was purged."""
     names: Mapping[str, str] = field(default_factory=dict)
     """By identity, the names of current and former consumers' resources, if they differ (format 0.6.0)."""
-    ask_names: tuple[str, ...] | None = None
-    served_names: tuple[str, ...] | None = None
-    """The values that an `exec` provisioner expects, if it has only former consumers (format 0.7.0)."""
+    inputs: Mapping[str, bool] | None = None
+    """Whether each `asks/*` and `serves/*` of an `exec` provisioner can name a resource (format 0.7.0)."""
 
     def name_of(self, identity: str) -> str:
         """Return the name of the identity's database or virtual host. A bucket has its `dns_label`."""

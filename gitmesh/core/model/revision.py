@@ -29,7 +29,7 @@ _DERIVED_FROM_REQUESTS = ("needs", "checks", "guards", "health-hosts", "site")
 _NOT_OF_COPY = (*_TRANSFER_PROGRESS, *_IMAGE_HISTORY, *_DERIVED_FROM_REQUESTS)
 """The controller changes these without a commit, or they follow from other keys once a format has them."""
 _NOT_OF_DIRECTORY = ("moving", "lost", "moved", "earlier", "came", "unconfirmed", "left")
-_OF_CONSUMERS = ("consumers", "accounts", "left", "purged", "names", "ask-names", "served-names")
+_OF_CONSUMERS = ("consumers", "accounts", "left", "purged", "names", "inputs")
 _NOT_OF_REQUEST = ("moved", "awaits", "had", "serves", "connects", "answer-schemas")
 IMAGE_LISTS = ("/opt/mesh/deployed", "/opt/mesh/backed-up")
 """The files in which the bundled registry's clean-up receives the images of all other services."""

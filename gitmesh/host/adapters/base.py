@@ -32,7 +32,7 @@ CONSOLE_SUFFIX = "_operator_console_login"
 """Follows the identity in the name of a temporary login for `exec --db`. No identity is that long."""
 
 UNKNOWN_VALUE = "gitmesh-unknown-value"
-"""Stands for a removed consumer's ask or served field that this node has not stored. It names no resource."""
+"""Stands for a removed consumer's input that is `unknown` or `taken`. It names no resource."""
 
 ADMIN_SOCKET = "admin.sock"
 """The backend's socket, in the directory that the provisioner's `at` specifies."""
@@ -169,6 +169,10 @@ class Consumer(Struct, frozen=True):
     """The limit that was declared when the consumer was last provisioned here, or 0."""
     replicas: tuple[Consumer, ...] = ()
     """The consumer's other copies, each with its own `address` and `asks`."""
+    unknown: tuple[str, ...] = ()
+    """A removed consumer's input files, such as `serves/space`, whose values this node has not stored."""
+    taken: tuple[str, ...] = ()
+    """A removed consumer's input files that now name a current consumer's resource."""
 
     def connection_limit(self, current: int) -> int:
         """Return a login's new limit. A `current` manual one lasts until the declared one changes."""

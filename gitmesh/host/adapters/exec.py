@@ -8,13 +8,11 @@ environment variable or a disk (C10).
 from __future__ import annotations
 
 import json
-import os
 import stat
 import subprocess
 import time
 import zlib
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -199,9 +197,7 @@ class _Call(Struct, frozen=True):
                 content = value.reveal() if isinstance(value, Secret) else value.encode()
                 root.write(f"{folder}/{name}", content, 0o600, self.owner)
             secrets = tuple(each for each in inputs.values() if isinstance(each, Secret))
-            unknown = [name for name, value in inputs.items() if value == UNKNOWN_VALUE]
-            with _reject_reads(root, folder, unknown if command[-1] == "purge" else []):
-                self._run_process([*command, folder], secrets, limit)
+            self._run_process([*command, folder], secrets, limit)
             if self.once:
                 root.write(done, b"")
             return _read_answers(root, folder)
@@ -237,20 +233,6 @@ class _Call(Struct, frozen=True):
             raise _ERRORS.get(result.returncode, RejectedError)(why)
 
 
-@contextmanager
-def _reject_reads(root: RootDir, folder: str, names: list[str]) -> Iterator[None]:
-    """Raise `RejectedError` after a call that read one of the files `names`, as their access times show.
-
-    A purge that looked for a placeholder's data has succeeded without deleting the consumer's.
-    """
-    for name in names:
-        with root.reader(f"{folder}/{name}") as file:
-            os.utime(file.fileno(), (0, 0))
-    yield
-    if read := [name for name in names if (found := root.stat(f"{folder}/{name}")) is None or found.st_atime]:
-        raise RejectedError(f"the provisioner program needs {', '.join(read)}")
-
-
 def _modified_within(root: RootDir, path: str, seconds: int) -> bool:
     found = root.stat(path)
     return found is not None and 0 <= time.time() - found.st_mtime < seconds
@@ -261,10 +243,15 @@ def _consumer_inputs(backend: Backend, consumer: Consumer, credential: Credentia
     inputs: dict[str, str | Secret] = {"as": consumer.as_, "slot": "", "login": "", "secret": ""}
     if credential is not None:
         inputs |= {"slot": credential.slot, "login": credential.login, "secret": credential.secret}
-    inputs["begins"] = "yes" if consumer.begins else "no"
-    inputs |= {f"asks/{name}": _as_text(value) for name, value in consumer.asks.items()}
-    inputs |= {f"answered/{name}": _as_text(value) for name, value in consumer.answered.items()}
-    inputs |= {f"serves/{name}": text for name, text in consumer.serves.items()}
+    inputs |= {
+        "begins": "yes" if consumer.begins else "no",
+        **{f"asks/{name}": _as_text(value) for name, value in consumer.asks.items()},
+        **{f"answered/{name}": _as_text(value) for name, value in consumer.answered.items()},
+        **{f"serves/{name}": text for name, text in consumer.serves.items()},
+        **dict.fromkeys(consumer.unknown, UNKNOWN_VALUE),
+    }
+    # `retire` needs the real name, under which the removed consumer's login may be stored.
+    inputs |= dict.fromkeys(consumer.taken if credential is None else (), UNKNOWN_VALUE)
     if backend.admin is not None:
         inputs |= _admin_inputs(backend, backend.admin, Secret(""))
     return inputs

@@ -15,7 +15,6 @@ from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.host.adapters.base import (
     IDENTITY,
     REPLACED_DATABASE,
-    UNKNOWN_VALUE,
     Adapter,
     Backend,
     BackendDownError,
@@ -49,10 +48,6 @@ _MANUAL_REMOVAL = {
     "HDEL gitmesh:databases {0}; SREM gitmesh:exclusive {0}",
 }
 """Manual removal commands for a resource that has no orphan record, given its identity and name."""
-_UNKNOWN_VALUES = (
-    "; this node does not know all values that the consumer was served: withdraw any purge request with "
-    "`gitmesh purge ID --done`, deploy the consumer again, then remove it"
-)
 
 
 class Deprovisioner(Struct, frozen=True):
@@ -199,11 +194,17 @@ class Deprovisioner(Struct, frozen=True):
         provision = None if spec is None else spec.provides.get(contract)
         if spec is None or provision is None or _is_still_served(spec, provision, consumer.as_):
             return True
-        if provision.adapter == "exec":
-            stored = self.inputs.get(resource_key(provider, contract, consumer.as_), ProgramInputs())
-            consumer = with_stored_inputs(consumer, provision, stored)
         try:
             adapter = adapter_of(provision, self.enter)
+            if provision.adapter == "exec":
+                accepted = {
+                    key.rpartition("/")[2]: each
+                    for key, each in self.inputs.items()
+                    if key.startswith(resource_key(provider, contract, ""))
+                }
+                consumer = with_stored_inputs(
+                    consumer, spec, provision, accepted, purge=action is _purge_at_backend
+                )
             backend = backend_of(
                 self.declaration,
                 provider,
@@ -222,11 +223,14 @@ class Deprovisioner(Struct, frozen=True):
         except BackendDownError:
             self.provided.waiting.append(Dependency(provider, describe_backend(provision), consumer.to))
         except (BackendTimeoutError, RejectedError) as error:
-            values = (*consumer.asks.values(), *consumer.serves.values())
-            hint = _UNKNOWN_VALUES if UNKNOWN_VALUE in values else ""
-            self.provided.failed.append((provider, f"has not {description}: {error}{hint}"))
+            self.provided.failed.append((provider, f"has not {description}: {error}"))
         else:
-            self.provided.changes.append(f"{provider}: {description}")
+            names = (
+                f"; {name}: {text}"
+                for name, text in consumer.serves.items()
+                if provision.inputs and provision.inputs.get(f"serves/{name}")
+            )
+            self.provided.changes.append(f"{provider}: {description}{''.join(names)}")
             return True
         return False
 

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import re
+from base64 import b64decode
 from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.declaration import Declaration, ProvisionSpec
-from gitmesh.host.adapters.base import UNKNOWN_VALUE, Consumer
+from gitmesh.core.model.declaration import AssignmentSpec, ConsumerSpec, Declaration, ProvisionSpec
+from gitmesh.host.adapters.base import Consumer, RejectedError
 from gitmesh.host.node.consumers import ELSEWHERE, ProgramInputs, ServedRequirement, resource_key
 from gitmesh.host.providers.backends import plain_fields
 from gitmesh.host.providers.served_consumers import parameter_mark
+
+_MENTION = re.compile(r"""(?:/|["'](?=\w+["'])|\b(?=\w+/))(asks|serves)\b/?([\w-]*)""")
+"""A folder of inputs in a path or in quotes, and the start of a file's name. Prose does not match."""
 
 
 def with_declared_inputs(
@@ -33,12 +38,80 @@ def with_declared_inputs(
     return found
 
 
-def with_stored_inputs(consumer: Consumer, provision: ProvisionSpec, stored: ProgramInputs) -> Consumer:
-    """Return a removed consumer with its `stored` values, and `UNKNOWN_VALUE` for all that others get.
+def with_stored_inputs(
+    consumer: Consumer,
+    spec: AssignmentSpec,
+    provision: ProvisionSpec,
+    accepted: Mapping[str, ProgramInputs],
+    *,
+    purge: bool,
+) -> Consumer:
+    """Return a removed consumer with the values that the program `accepted`, which are keyed by identity.
 
-    A program could take a missing file for an empty name, which may address every consumer's data.
+    A program could take a missing file for an empty name, which may address every consumer's data. Raises
+    `RejectedError` for a `purge` if the program may read a name that is unknown, or is a current consumer's.
     """
-    current = provision.consumers[0] if provision.consumers else None
-    asks = dict.fromkeys(current.asks if current else provision.ask_names or (), UNKNOWN_VALUE)
-    serves = dict.fromkeys(current.serves if current else provision.served_names or (), UNKNOWN_VALUE)
-    return replace(consumer, asks={**asks, **stored.asks}, serves=plain_fields({**serves, **stored.serves}))
+    stored, mentioned = accepted.get(consumer.as_, ProgramInputs()), _mentioned_inputs(spec, provision)
+    known = _input_files(stored)
+    # Older formats list no inputs. Any that the node has seen or the program mentions may then be a name.
+    seen = (
+        *(name for each in (*provision.consumers, *accepted.values()) for name in _input_files(each)),
+        *(name for name in mentioned if consumer.as_ not in accepted or not name.endswith("/")),
+    )
+    inputs = dict.fromkeys(seen, True) if provision.inputs is None else provision.inputs
+    # A served name contains the identity, so only parameters can pass from one consumer to another.
+    unique = [name for name in known if inputs.get(name) and name.startswith("asks/")]
+    taken = {
+        name
+        for other in map(_input_files, provision.consumers)
+        if provision.inputs is None or all(known[each] == other.get(each) for each in unique)
+        for name in unique
+        if known[name] == other.get(name)
+    }
+    unsafe = sorted(
+        name for name in taken | (inputs.keys() - known) if inputs[name] and name.startswith(mentioned)
+    )
+    if purge and unsafe:
+        raise RejectedError(
+            f"the provisioner program may read {', '.join(unsafe)}, "
+            + (
+                "which a current consumer now has; its data stays if you withdraw the request with "
+                "`gitmesh purge ID --done`"
+                if taken.issuperset(unsafe)
+                else "which this node does not know; withdraw the request with `gitmesh purge ID --done`, "
+                "deploy the consumer again, then remove and purge it"
+            )
+            + ("" if provision.inputs else "; with the format 0.7.0, only names prevent a purge")
+        )
+    return replace(
+        consumer,
+        asks=stored.asks,
+        serves=plain_fields(stored.serves),
+        unknown=tuple(name for name in inputs if name not in known and not name.endswith("/")),
+        taken=tuple(taken),
+    )
+
+
+def _input_files(values: ConsumerSpec | ProgramInputs) -> dict[str, object]:
+    return {
+        **{f"asks/{name}": value for name, value in values.asks.items()},
+        **{f"serves/{name}": text for name, text in values.serves.items()},
+    }
+
+
+def _mentioned_inputs(spec: AssignmentSpec, provision: ProvisionSpec) -> tuple[str, ...]:
+    """Return the prefixes of the inputs that the command and its container's files mention.
+
+    A program that is neither a declared file nor a script in the command may read any input.
+    """
+    command, container = provision.options["command"], spec.containers.get(provision.options["in"])
+    files = container.files if container else {}
+    texts = [
+        *map(str, command),
+        *(b64decode(each.content or "").decode("latin-1") or str(each.text) for each in files.values()),
+    ]
+    return (
+        tuple(f"{folder}/{name}" for text in texts for folder, name in _MENTION.findall(text))
+        if any(word in files or " " in str(word) for word in command)
+        else ("asks/", "serves/")
+    )

@@ -1,9 +1,11 @@
 """The manual's provisioner removes and purges `memos` by its served name, and never harms `notes`."""
 
 import json
+import re
 
 import pytest
 
+from gitmesh.host.adapters.base import UNKNOWN_VALUE
 from gitmesh.host.node.state import PROGRAM_INPUTS, SERVED
 from gitmesh.host.runtimes.files import FilesRuntime
 from tests.authoring.guide import documented_examples
@@ -21,7 +23,7 @@ TOLERANT = 'name=$(cat "$input/serves/space" || true); echo "$verb $name" >> "$d
 class Desk(Mesh):
     """The manual's mesh with a second consumer, and spaces named `app_IDENTITY`."""
 
-    def __init__(self, folder, read_name=TOLERANT):
+    def __init__(self, folder, read_name=TOLERANT, format_=None):
         super().__init__(folder / "mesh", ("delphi", "sparta", "athens"))
         self.node = self.world.root("sparta")
         (example,) = (each for each in documented_examples("reference/providers.md") if PROGRAM in each)
@@ -34,6 +36,9 @@ class Desk(Mesh):
         self.world.write("assignments/athens/idle.yaml", "")
         self.edit(PROVIDER, "${consumer:as}", "app_${consumer:as}")
         self.edit(PROGRAM, READ_NAME, read_name)
+        if format_:
+            settings = re.sub(r"(?m)^gitmesh:.*\n", "", (self.world.mesh / "mesh.yaml").read_text())
+            self.world.write("mesh.yaml", f"{settings}gitmesh: '{format_}'\n")
         assert self.deploy() == []
 
     def edit(self, path, old, new):
@@ -46,6 +51,12 @@ class Desk(Mesh):
 
     def spaces(self):
         return {each.name for each in self.node.glob("desk/spaces/*")}
+
+    def calls(self):
+        """Return and forget the distinct calls that the program has logged."""
+        found = set((self.node / "desk/calls").read_text().splitlines())
+        (self.node / "desk/calls").unlink()
+        return found
 
     def remove(self, *assignments):
         for each in assignments:
@@ -63,6 +74,8 @@ class Desk(Mesh):
 
 
 BOTH = {"app_memos_athens", "app_notes_athens"}
+FORMATS = pytest.mark.parametrize("format_", [None, "0.6.0"], ids=["current", "0.6.0"])
+BY_IDENTITY = 'name=app_$(cat "$input/as")'
 
 
 @pytest.fixture(autouse=True)
@@ -103,8 +116,9 @@ def test_purge_of_an_unknown_name_deletes_nothing_until_the_consumer_has_returne
     assert desk.spaces() == {"app_notes_athens"}
 
 
-def test_program_that_reads_only_the_identity_purges_an_unknown_consumer(tmp_path):
-    desk = Desk(tmp_path, 'name=app_$(cat "$input/as")')
+@FORMATS
+def test_program_that_reads_only_the_identity_purges_an_unknown_consumer(tmp_path, format_):
+    desk = Desk(tmp_path, f"{BY_IDENTITY}  # desk serves /tasks/ to whoever asks", format_)
     desk.remove(MEMOS)
     desk.forget_inputs()
     assert desk.purge("o1") == []
@@ -136,3 +150,106 @@ def test_unchanged_program_keeps_the_old_name_of_a_renamed_field(tmp_path):
     desk.edit(PROVIDER, " space: ", " room: ")
     assert desk.deploy() == desk.remove(MEMOS) == desk.purge("o1") == []
     assert desk.spaces() == {"app_notes_athens"}
+
+
+@FORMATS
+def test_orphans_of_an_older_release_lose_their_logins_and_keep_their_data(tmp_path, format_):
+    desk = Desk(tmp_path, format_=format_)
+    logins = desk.logins()
+    desk.remove(MEMOS, NOTES)
+    desk.forget_inputs()
+    desk.calls()
+    for name, content in logins.items():  # a backup is restored, and the container restarts
+        (desk.node / "desk/tokens" / name).write_text(content)
+    for each in desk.node.glob("desk/gitmesh-done.*"):
+        each.unlink()
+    assert desk.purge("o1") == ["provider-refused"]
+    assert (desk.spaces(), desk.logins()) == (BOTH, {})
+    assert desk.calls() == {f"retire {UNKNOWN_VALUE}", f"remove {UNKNOWN_VALUE}"}
+
+
+@pytest.mark.parametrize(
+    "read_name",
+    ['name=$(cat "$input"/serves/sp* || true)', 'name=$(cd "$input"/serves && cat space || true)'],
+)
+def test_computed_file_name_prevents_the_purge_of_an_unknown_consumer(tmp_path, read_name):
+    desk = Desk(tmp_path, read_name, "0.6.0")
+    desk.remove(MEMOS, NOTES)
+    desk.forget_inputs()
+    assert desk.purge("o1") == ["provider-refused"]
+    assert desk.spaces() == BOTH
+
+
+@FORMATS
+def test_program_in_the_image_purges_only_known_consumers(tmp_path, format_):
+    desk = Desk(tmp_path, 'name=$(cat "$input"/se?ves/space || true)', format_)
+    desk.edit(PROVIDER, "command: [/opt/mesh/provision]", "command: [/usr/bin/provision]")
+    assert desk.deploy() == desk.remove(MEMOS, NOTES) == desk.purge("o1") == []
+    desk.forget_inputs()
+    assert desk.purge("o2") == ["provider-refused"]
+    assert desk.spaces() == {"app_notes_athens"}
+
+
+def ask_for_the_same_name(desk, contract):
+    """Remove `notes`, and let `memos` ask for the name `shop`, as `notes` will."""
+    desk.remove(NOTES)
+    desk.purge("o1")
+    desk.edit(CONTRACT, "fields:", f"{contract}\nfields:")
+    desk.edit(CONSUMER, "{module: ticket}", "{module: ticket, name: shop}")
+    desk.edit(CONSUMER.replace("notes", "memos"), "{module: ticket}", "{module: ticket, name: shop}")
+
+
+def replace_memos(desk):
+    """Replace `memos` with a new service that has the parameters of `notes`."""
+    module = (desk.world.mesh / CONSUMER).read_text().replace("module: notes", "module: heir")
+    desk.world.write("modules/heir/module.yaml", module)
+    desk.world.write("assignments/athens/heir.yaml", "")
+    assert desk.remove(MEMOS) == []
+
+
+@FORMATS
+def test_removed_consumer_does_not_harm_the_one_that_took_its_name(tmp_path, format_):
+    desk = Desk(tmp_path, format_=format_)
+    ask_for_the_same_name(
+        desk, "asks: {name: {type: string}, size: {type: integer, default: 1}}\nunique: [name]"
+    )
+    desk.edit(PROGRAM, "serves/space", "asks/name")
+    desk.edit(PROGRAM, "space=$data", 'cat "$input/as" "$input/asks/size" > /dev/null; space=$data')
+    desk.edit(CONSUMER, "name: shop", "name: shop, size: 2")
+    (desk.node / "desk/spaces/app_memos_athens").rename(desk.node / "desk/spaces/shop")
+    assert desk.deploy() == []
+    desk.calls()
+
+    replace_memos(desk)
+    assert {"retire shop", f"remove {UNKNOWN_VALUE}"} <= (calls := desk.calls())
+    assert "remove shop" not in calls
+    assert set(desk.logins()) == {"heir_athens_a"}
+    assert desk.purge("o2") == ["provider-refused"]
+    assert desk.spaces() == {"shop"}
+    assert desk.purge("o2", "--done") == []
+
+
+@pytest.mark.parametrize(
+    ("unique", "read", "forget"),
+    [("unique: [name]", "serves/host", False), ("", "asks/name", False), ("", "asks/name", True)],
+    ids=["unread name", "shared parameter", "unknown parameter"],
+)
+def test_values_that_name_no_resource_do_not_prevent_a_purge(tmp_path, unique, read, forget):
+    desk = Desk(tmp_path, BY_IDENTITY)
+    ask_for_the_same_name(desk, f"asks: {{name: {{type: string}}}}\n{unique}")
+    desk.edit(PROGRAM, "space=$data", f'cat "$input/serves/port" "$input/{read}" > /dev/null; space=$data')
+    assert desk.deploy() == []
+    replace_memos(desk)
+    if forget:
+        desk.forget_inputs()
+    assert desk.purge("o2") == []
+    assert desk.spaces() == {"app_heir_athens"}
+
+
+def test_purge_reports_the_served_name(tmp_path):
+    desk = Desk(tmp_path)
+    desk.remove(MEMOS)
+    desk.run("purge", "o1")
+    desk.world.commit_push()
+    desk.world.deploy()
+    assert any(line.endswith("space: app_memos_athens") for line in desk.world.pull("sparta").new)
