@@ -15,6 +15,7 @@ from operator import gt, ne
 
 from msgspec import Struct
 
+from gitmesh.core.model.backup import BackupSettings
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.schedule import fixed_interval, seconds
 from gitmesh.core.plan.risks import RiskKind
@@ -28,6 +29,7 @@ class KeyRule(Struct, frozen=True):
 
     `detail` is a template, which may use the `key`, its last `name`, and its `old` and `new` values.
     `unless` has the kinds that already state the change, if the same subject has such a risk.
+    If it `is_entry`, the risk's subject is the last name of the key.
     """
 
     kind: RiskKind
@@ -36,6 +38,7 @@ class KeyRule(Struct, frozen=True):
     detail: str = "{key}"
     unless: tuple[RiskKind, ...] = ()
     is_text: bool = False
+    is_entry: bool = False
 
 
 Rules = tuple[KeyRule, ...]
@@ -91,6 +94,11 @@ def _risk(
     return (KeyRule(kind, direction, reason, detail, unless),)
 
 
+def _entries(kind: RiskKind, detail: str = "") -> Table:
+    """Return the table of a list or map in which each new or changed entry is the subject of a risk."""
+    return {"*": (KeyRule(kind, lambda _, new: new is not None, detail=detail, is_entry=True),)}
+
+
 _DATA, _SECURITY, _READERS, _AVAILABILITY = (
     RiskKind.DATA_SAFEGUARD,
     RiskKind.SECURITY_SAFEGUARD,
@@ -144,8 +152,22 @@ MESH: Table = {
         }
     },
     "backup": {
-        WHOLE: (KeyRule(RiskKind.BACKUPS_OFF, _unset, detail=""),),
-        **_keys("bandwidth verify-budget s3-region s3-lookup"),
+        WHOLE: (
+            KeyRule(RiskKind.BACKUPS_OFF, _unset, detail=""),
+            KeyRule(
+                _READERS,
+                lambda old, _: not old,
+                "that server will receive encrypted copies of all data",
+                detail="backup.url to {new[url]}",
+                is_text=True,
+            ),
+        ),
+        **_keys("bandwidth s3-region s3-lookup"),
+        "verify-budget": _risk(
+            _DATA,
+            lambda *both: gt(*(BackupSettings("", verify_budget=each).verify_bytes for each in both)),
+            "damaged backups may be noticed later",
+        ),
         "url": (KeyRule(RiskKind.BACKUPS_MOVED, _set, detail="{new}", is_text=True),),
         "host-key": _risk(_SECURITY, _set, "nodes will accept another server"),
         "schedule": _BACKUP_SCHEDULE,
@@ -157,7 +179,7 @@ MESH: Table = {
             ),
             KeyRule(RiskKind.CONTINUOUS_OFF),
         ),
-        "exclude": _judged(RiskKind.BACKUPS_OFF),
+        "exclude": _entries(RiskKind.BACKUPS_OFF),
         "append-only": _risk(_DATA, _unset, "nodes will delete old restore points"),
         "before-release": _risk(
             _DATA, lambda old, new: _added(new, old), "release jobs will run without a restore point"
@@ -168,7 +190,7 @@ MESH: Table = {
         KeyRule(RiskKind.ISOLATION_ON, lambda _, new: new == "enforce", detail=""),
         KeyRule(RiskKind.ISOLATION_OFF, lambda old, _: old == "enforce", detail=""),
     ),
-    "shared-secrets": _judged(RiskKind.ENVIRONMENT_CROSSED),
+    "shared-secrets": _entries(RiskKind.ENVIRONMENT_CROSSED, "every environment"),
     "check-images": _risk(_SECURITY, _unset, "newer images will not be reported"),
     "overview.free-text": (KeyRule(RiskKind.OVERVIEW_TEXT, _set, detail=""),),
     "ask-to-deploy": _risk(_AVAILABILITY, _unset, "commands will deploy without asking"),
@@ -203,10 +225,10 @@ MESH: Table = {
             *_risk(_AVAILABILITY, _unset, "that receiver will get no more alerts"),
         )
     },
-    "abandon": _judged(RiskKind.ROTATION_ABANDONED),
-    "cut-off": _judged(RiskKind.ROTATION_FORCED),
+    "abandon": _entries(RiskKind.ROTATION_ABANDONED),
+    "cut-off": _entries(RiskKind.ROTATION_FORCED),
     "purges": _judged(RiskKind.PURGED),
-    "reveals": _judged(RiskKind.REVEALED),
+    "reveals": _entries(RiskKind.REVEALED, "{new}"),
     "catalogues": {
         "*": {
             **_keys("tag only sha256"),
@@ -217,7 +239,14 @@ MESH: Table = {
 }
 
 NODE: Table = {
-    **_keys("was public root ports.from ports.to ports.reserved labels successor"),
+    **_keys("was public root ports.from ports.to successor"),
+    "ports.reserved": _risk(
+        _AVAILABILITY, lambda old, new: _added(new, old), "a service may get a port that is in use"
+    ),
+    "labels": _judged(_AVAILABILITY),
+    "rollout-label": _risk(  # the first of its labels that names a stage, as `key_risks` derives it
+        _AVAILABILITY, ne, "updates will reach it in another stage", *_ENROLMENT, detail="its rollout label"
+    ),
     "machine": _keys("arch cpus memory"),
     "address": (KeyRule(RiskKind.NODE_ADDRESS, ne, detail="{new}", unless=(RiskKind.NODE_REVOKED,)),),
     "interface-addresses": _risk(
@@ -258,7 +287,7 @@ SERVICE: Table = {
     "environment": (KeyRule(RiskKind.ENVIRONMENT_CHANGED, ne, detail="{old} → {new}"),),
     "shared": (KeyRule(RiskKind.ENVIRONMENT_CROSSED, _set, detail="every environment"),),
     "disposable": _keys("of expires"),  # a deployed service cannot become disposable
-    "stopped": _judged(RiskKind.STOPPED),
+    "stopped": (KeyRule(RiskKind.STOPPED, _set, detail=""),),
     "replicas": _judged(RiskKind.REPLICA_ADDED),
     "lead-only": _judged(RiskKind.RUNS_TWICE),
     "place": _judged(RiskKind.HOST_WRITE),
@@ -305,6 +334,26 @@ SERVICE: Table = {
         ),
     ),
     "plain-passwords": _risk(_READERS, _set, "the server and its logs will see the passwords"),
+    "opened-files": _risk(_READERS, _set, "more users can read a secret", detail="the content of {new}"),
+    "secret-lengths": {
+        "*": _risk(
+            _SECURITY,
+            lambda old, new: old and new and new < old,
+            "its next value will be easier to guess",
+            detail="the length of {name}",
+        )
+    },
+    "writable": {
+        "*": {
+            "*": _risk(
+                _DATA,
+                lambda old, new: old is False and new,
+                "the container can change that data",
+                RiskKind.HOST_WRITE,
+                detail="the read-only mount of {name}",
+            )
+        }
+    },
     "modes": {
         "*": {
             "*": _risk(
@@ -330,14 +379,7 @@ SERVICE: Table = {
 _CONTENT: Table = {
     **_keys("env env-file env-file-reason publish"),
     "files": {"*": {**_keys("format text source tree members owner each merge"), "mode": _judged(_READERS)}},
-    "mounts": {
-        "*": {
-            **_keys("requirement sub"),
-            "read-only": _risk(
-                _DATA, _unset, "the container can change that data", RiskKind.HOST_WRITE, detail=_ONCE
-            ),
-        }
-    },
+    "mounts": {"*": {**_keys("requirement sub"), "read-only": _judged(_DATA)}},
 }
 _RUN: Table = {
     **_CONTENT,
@@ -365,7 +407,8 @@ _RUN: Table = {
         **_keys("numbers manual confirmed version"),
     },
     "plain": {
-        **_keys("workdir after tmpfs tty shm groups within"),
+        **_keys("workdir after tmpfs tty shm within"),
+        "groups": _risk(_SECURITY, _added, "its user will have access to more files", detail=_ONCE),
         "stop": _keys("signal within drain"),
         "reload": _keys("signal command only"),
         "limits": {**_keys("memory cpus", _judged(_AVAILABILITY)), "nofile": ROUTINE},

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import product
 
-from gitmesh.core.model.declaration import SecretHole, container_holes
 from gitmesh.core.model.format_versions import FIRST_RELEASE, is_strict
 from gitmesh.core.model.hosted import is_hosted_by
+from gitmesh.core.model.http_service import is_service_contract
 from gitmesh.core.model.ids import assignment_of, node_of, renamed_id
 from gitmesh.core.model.mesh import Mesh, Node, RotationMode
 from gitmesh.core.model.paths import is_at_or_below
@@ -121,8 +121,7 @@ def shared_credential_risks(old: Resolution, services: Iterable[ServiceSides]) -
 def _shared_credentials(side: ServiceSide | None) -> set[str]:
     """Return the IDs of the secrets of the service's providers that its containers and jobs read."""
     providers = {each.by for each in side.bindings.values() if each.by != side.assignment.id} if side else ()
-    holes = (hole for run in (side.spec.runs if side else ()) for hole in container_holes(run))
-    return {e.secret for e in holes if isinstance(e, SecretHole) and assignment_of(e.secret) in providers}
+    return {each for each in (side.secret_ids if side else ()) if assignment_of(each) in providers}
 
 
 def _supplied(side: ServiceSide | None) -> set[str]:
@@ -140,7 +139,7 @@ def _readers_by_supplied_secret(resolution: Resolution) -> dict[str, tuple[str, 
 def lost_backup_risks(
     old: Resolution, new: Resolution, services: Iterable[ServiceSides]
 ) -> Iterator[PlanRisk]:
-    """Yield the data that stays in use but leaves the backups, unless `_backup_risks` states the cause."""
+    """Yield the data that stays in use but leaves the backups, unless `backup.exclude` is the cause."""
     for sides in services if old.mesh.backup and new.mesh.backup else ():
         if sides.old is None or sides.new is None:
             continue
@@ -170,11 +169,17 @@ def _backed_up(resolution: Resolution, id_: str) -> set[str]:
 
 
 def provider_risks(new: Resolution, availability: Mapping[str, Forecast]) -> Iterator[PlanRisk]:
-    """Yield each interrupted provider whose consumers notice it."""
+    """Yield each interrupted provider whose consumers notice it.
+
+    Callers of a service are like its visitors: a release is routine, and only a stop concerns them.
+    """
     interrupted = {id_ for id_, each in availability.items() if each.state is Availability.INTERRUPTED}
     consumers: dict[str, set[str]] = {}
     for (id_, _), binding in new.bindings.items() if interrupted else ():
-        if binding.by in interrupted and binding.by != id_:
+        is_routine = is_service_contract(new.mesh, binding.contract.name) and (
+            binding.consumer.stopped or not new.mesh.assignments[binding.by].stopped
+        )
+        if binding.by in interrupted and binding.by != id_ and not is_routine:
             consumers.setdefault(binding.by, set()).add(id_)
     for provider, ids in consumers.items():
         yield PlanRisk(RiskKind.PROVIDER_INTERRUPTED, provider, first_and_more(sorted(ids), 6))
@@ -196,7 +201,6 @@ def shared_data_risks(new: Resolution, risks: Iterable[PlanRisk]) -> Iterator[Pl
 
 
 def settings_risks(old: Resolution, new: Resolution, renamed: Mapping[str, str]) -> Iterator[PlanRisk]:
-    yield from _backup_risks(old.mesh, new.mesh)
     yield from _source_risks(old.mesh, new.mesh)
     yield from _secret_risks(old, new)
     if any(is_strict(old.mesh.gitmesh, e) and not is_strict(new.mesh.gitmesh, e) for e in STRICT_CHECKS):
@@ -204,11 +208,6 @@ def settings_risks(old: Resolution, new: Resolution, renamed: Mapping[str, str])
     for seat, holder in old.holders.items():
         if renamed_id(holder, renamed) != new.holders.get(seat):
             yield PlanRisk(RiskKind.SEAT_MOVED, seat, f"{holder} → {new.holders.get(seat, 'nobody')}")
-
-
-def _backup_risks(old: Mesh, new: Mesh) -> Iterator[PlanRisk]:
-    if old.backup and new.backup:
-        yield from (PlanRisk(RiskKind.BACKUPS_OFF, e) for e in {*new.backup.exclude} - {*old.backup.exclude})
 
 
 def _source_risks(old: Mesh, new: Mesh) -> Iterator[PlanRisk]:
@@ -226,16 +225,6 @@ def _source_risks(old: Mesh, new: Mesh) -> Iterator[PlanRisk]:
 
 def _secret_risks(old: Resolution, new: Resolution) -> Iterator[PlanRisk]:
     before, after = old.mesh, new.mesh
-    for id_ in differing_keys(before.reveals, after.reveals):
-        if id_ in after.reveals:
-            yield PlanRisk(RiskKind.REVEALED, id_, after.reveals[id_])
-    for name in {*after.shared_secrets} - {*before.shared_secrets}:
-        yield PlanRisk(RiskKind.ENVIRONMENT_CROSSED, name, "every environment")
-    for id_ in {*after.abandon} - {*before.abandon}:
-        yield PlanRisk(RiskKind.ROTATION_ABANDONED, id_)
-    for id_ in differing_keys(before.cut_off, after.cut_off):
-        if id_ in after.cut_off:
-            yield PlanRisk(RiskKind.ROTATION_FORCED, id_)
     for name in differing_keys(before.handed, after.handed):
         is_replaced = name in before.handed and name in after.handed
         for secret in new.secrets.values() if is_replaced else ():

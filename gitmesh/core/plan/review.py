@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping
+from typing import TypeVar
 
 from msgspec import Struct
 
 from gitmesh.core.model.connection_limit import limit_settings
 from gitmesh.core.model.container_settings import Setting, settings_of
+from gitmesh.core.model.declaration import ContainerSpec
 from gitmesh.core.model.file_formats import as_text
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import has_counter_tag, is_downgrade, major_of, repository
@@ -16,6 +18,8 @@ from gitmesh.core.model.mesh import Container, Mesh, Module
 from gitmesh.core.plan.requirement_values import is_plain_setting, is_plain_value
 from gitmesh.core.resolve.assignment_schema import value_schemas
 from gitmesh.core.resolve.resolver import Resolution
+
+_Run = TypeVar("_Run", Container, ContainerSpec)
 
 
 class ValueChange(Struct, frozen=True, kw_only=True):
@@ -54,8 +58,9 @@ def changed_values(old: Resolution, new: Resolution, assignments: Collection[str
             )
             yield from _diff_values(before, after)
             yield from _setting_changes(id_, _settings_by_key(old.mesh, was), _settings_by_key(new.mesh, id_))
-    for (module, _), versions in sorted(modules.items()):
-        pairs = [(f"{module}.{b.name}", a, b) for a, b in _pair_containers(*versions)]
+    for (module, _), (a, b) in sorted(modules.items()):
+        paired = predecessors(a.containers, b.containers)
+        pairs = [(f"{module}.{name}", each, b.containers[name]) for name, each in paired]
         for subject, first, second in pairs:
             yield from _image_changes(module, subject, first, second)
         for subject, first, second in pairs:
@@ -92,16 +97,16 @@ def _describe_setting(setting: Setting | None, age: str) -> str:
     return text if setting.key.section == "limits" or is_plain_value(text) else f"({age} text)"
 
 
-def _pair_containers(old: Module, new: Module) -> Iterator[tuple[Container, Container]]:
-    """Yield (old, new) container pairs, matched by name, then by image, then by a shared mount."""
-    gone = [each for name, each in sorted(old.containers.items()) if name not in new.containers]
-    for name, container in sorted(new.containers.items()):
+def predecessors(old: Mapping[str, _Run], new: Mapping[str, _Run]) -> Iterator[tuple[str, _Run]]:
+    """Yield (new name, old container), matched by name, then by image, then by a shared mount."""
+    gone = [each for name, each in sorted(old.items()) if name not in new]
+    for name, container in sorted(new.items()):
         by_image = (each for each in gone if repository(each.image) == repository(container.image))
         by_mount = (
             each for each in gone if any(one in each.mounts.values() for one in container.mounts.values())
         )
-        if was := old.containers.get(name) or next(by_image, None) or next(by_mount, None):
-            yield was, container
+        if was := old.get(name) or next(by_image, None) or next(by_mount, None):
+            yield name, was
 
 
 def _diff_values(old: Mapping[str, str], new: Mapping[str, str]) -> Iterator[ValueChange]:

@@ -5,17 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_network
 
-from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, JobSpec
+from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, JobSpec, container_holes
 from gitmesh.core.model.exclusive_database import is_exclusive
 from gitmesh.core.model.hosted import VERIFY_FULL, HostedServer, declared_server
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.route import has_options
 from gitmesh.core.plan.certificates import describe_certificates
 from gitmesh.core.plan.facts import format_command
 from gitmesh.core.plan.requirement_values import chosen_asks, format_age
+from gitmesh.core.plan.review import predecessors
 from gitmesh.core.plan.risks import PlanRisk, RiskKind
-from gitmesh.core.plan.service_sides import ServiceSide, ServiceSides
+from gitmesh.core.plan.service_sides import ServiceSide, ServiceSides, secrets_in
 from gitmesh.core.plan.summaries import sites_of
 
 _GRANT_USES = {
@@ -63,7 +65,7 @@ def service_risks(sides: ServiceSides, renamed: Mapping[str, str]) -> Iterator[P
         yield from _edited_host_jobs(id_, old.spec, new.spec)
         yield from _lost_restrictions(id_, old, new)
         yield from _lost_lead_only(id_, old, new)
-        yield from _replaced_images(id_, old.spec, new.spec)
+        yield from _image_risks(id_, old, new)
         yield from _widened_access(id_, old, new)
         yield from _lost_availability(id_, old, new)
 
@@ -146,8 +148,9 @@ def _edited_host_jobs(id_: str, old: AssignmentSpec, new: AssignmentSpec) -> Ite
 
 def _lost_restrictions(id_: str, old: ServiceSide, new: ServiceSide) -> Iterator[PlanRisk]:
     inheriting = {name for name, job in new.spec.jobs.items() if _inherits_restrictions(job, new.spec)}
-    for name in old.runs.keys() & {*new.spec.containers, *(new.spec.jobs.keys() - inheriting)}:
-        before, after = old.runs[name], new.runs[name]
+    earlier = dict(predecessors(old.runs, new.runs))
+    for name in earlier.keys() & {*new.spec.containers, *(new.spec.jobs.keys() - inheriting)}:
+        before, after = earlier[name], new.runs[name]
         if _user_rank(after) > _user_rank(before):
             yield PlanRisk(RiskKind.ROOT_USER, id_, name)
         kept_before, kept = (each.plain.get("keep-capabilities") for each in (before, after))
@@ -192,10 +195,38 @@ def _added_ranges(old: Iterable[str], new: Iterable[str]) -> list[str]:
     return [each for each in new if not any(contains(earlier, each) for earlier in old)]
 
 
-def _replaced_images(id_: str, old: AssignmentSpec, new: AssignmentSpec) -> Iterator[PlanRisk]:
-    before, after = ({repository(each.image) for each in spec.runs if each.image} for spec in (old, new))
-    if before - after:
-        yield from (PlanRisk(RiskKind.IMAGE_SOURCE, id_, each) for each in after - before)
+def _image_risks(id_: str, old: ServiceSide, new: ServiceSide) -> Iterator[PlanRisk]:
+    """Yield each image repository that replaces another, or that gains an existing secret or directory."""
+    before, after = (
+        {
+            image: {
+                item for run in side.spec.runs if repository(run.image) == image for item in _reads(side, run)
+            }
+            for image in {repository(run.image) for run in side.spec.runs if run.image}
+        }
+        for side in (old, new)
+    )
+    existing = old.secret_ids.union(old.spec.directories, *before.values())
+    for image, items in after.items():
+        gained = existing & (items - before.get(image, set()))
+        if image not in before and (gained or before.keys() - after.keys()):
+            yield PlanRisk(RiskKind.IMAGE_SOURCE, id_, image)
+        elif gained:
+            reason = "that image can read more of the service's secrets or data"
+            yield PlanRisk(RiskKind.READERS_ADDED, id_, f"the access of {image}", reason=reason)
+
+
+def _reads(side: ServiceSide, run: ContainerSpec) -> set[str]:
+    """Return the IDs of the run's secrets, the names of its directories, and the locations of its volumes."""
+    return (
+        secrets_in(container_holes(run))
+        | {each.location for each in run.mounts.values() if each.kind == "volume"}
+        | {
+            name
+            for name, directory in side.spec.directories.items()
+            if any(is_at_or_below(each.location, directory.location) for each in run.mounts.values())
+        }
+    )
 
 
 def _widened_access(id_: str, old: ServiceSide, new: ServiceSide) -> Iterator[PlanRisk]:
@@ -228,8 +259,6 @@ def _widened_route(id_: str, old: Mapping[str, Json], new: Mapping[str, Json]) -
 
 
 def _lost_availability(id_: str, old: ServiceSide, new: ServiceSide) -> Iterator[PlanRisk]:
-    if new.spec.stopped and not old.spec.stopped:
-        yield PlanRisk(RiskKind.STOPPED, id_)
     remaining = {url for site in sites_of(new) for url in (site.url, *site.other_urls)}
     for site in sites_of(old):
         yield from (PlanRisk(RiskKind.URL_GONE, id_, url) for url in {site.url, *site.other_urls} - remaining)

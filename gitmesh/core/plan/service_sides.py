@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from msgspec import Struct
 
 from gitmesh.core.definition.written_values import public_values
-from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
+from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, Hole, SecretHole, container_holes
 from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.record import Record
 from gitmesh.core.plan.compare import differing_keys
@@ -37,6 +37,12 @@ class ServiceSide(Struct, frozen=True):
         """Return the declared jobs and containers, by name."""
         return {**{name: job.spec for name, job in self.spec.jobs.items()}, **self.spec.containers}
 
+    @property
+    def secret_ids(self) -> set[str]:
+        """Return the IDs of the secrets that the service owns or reads."""
+        read = secrets_in(hole for run in self.spec.runs for hole in container_holes(run))
+        return read | {each.id for each in self.secrets.values()}
+
     def public_values(self) -> set[tuple[str, str]]:
         """Return (name, text) for each value that the module declares public."""
         module = self.reader.mesh.modules[self.assignment.module]
@@ -58,6 +64,10 @@ class DeclaredPart(Struct, frozen=True):
     resolution: Resolution
     affected: Resolution
     specs: Mapping[str, AssignmentSpec]
+
+
+def secrets_in(holes: Iterable[Hole]) -> set[str]:
+    return {each.secret for each in holes if isinstance(each, SecretHole)}
 
 
 def changed_services(

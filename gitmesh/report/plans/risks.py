@@ -49,7 +49,8 @@ _SENTENCES = {
     RiskKind.FILE_UNREAD: "gitmesh does not read {}, so review those changes in the diff",
     RiskKind.KEY_UNJUDGED: "{} will change {}, which gitmesh cannot judge, so review it in the diff",
     RiskKind.EXCEPTION_ADDED: (
-        "{} will add {} to its exceptions, so checks will accept it and later plans will not mask its value"
+        "{} will add {} to its exceptions, so checks will accept it and later plans will show any value "
+        "of that name"
     ),
     RiskKind.REVEALED: "the secret {} will be revealed to {}",
     RiskKind.SECRET_READ: "{} will read the supplied secret {}",

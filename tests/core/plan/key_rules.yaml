@@ -51,20 +51,22 @@ risks:
   mesh.forge.host-keys security-safeguard: {edit: mesh forge.host-keys}
   mesh.registries.* readers-added: {at: [mesh.yaml, registries], change: [null, {docker.io: {credential: relay}}], undo: routine}
   mesh.registries.*.mirror source-changed: {edit: mesh registries.*.mirror}
-  mesh.backup backups-off: {at: *mesh, change: [{url: 's3:https://s3.example.org/one'}, null], undo: routine}
+  mesh.backup backups-off: {at: *mesh, change: [{url: 's3:https://s3.example.org/one'}, null]}
+  mesh.backup readers-added: {at: *mesh, change: [null, {url: 's3:https://s3.example.net/two'}]}
   mesh.backup.url backups-moved: {edit: mesh backup.url}
   mesh.backup.host-key security-safeguard: {edit: mesh backup.host-key}
   mesh.backup.schedule data-safeguard: {at: &backup [mesh.yaml, backup, KEY], change: ['02:00', weekly], undo: routine}
   mesh.backup.schedules.* data-safeguard: {at: [mesh.yaml, backup, schedules], change: [{app: hourly}, null], undo: routine}
   mesh.backup.keep.{daily,weekly,monthly} backups-reduced: {at: [mesh.yaml, backup, keep, KEY], change: [4, 3], undo: routine}
   mesh.backup.continuous backups-reduced: {at: *backup, change: [7d, 2d], undo: routine}
-  mesh.backup.exclude backups-off: {at: *backup, change: [null, [app]], undo: routine}
+  mesh.backup.exclude.* backups-off: {at: [mesh.yaml, backup, exclude], change: [null, [app]], undo: routine}
   mesh.backup.append-only data-safeguard: {at: *backup, change: [true, null], undo: routine}
   mesh.backup.before-release data-safeguard: {at: *backup, change: [[app], null], undo: routine}
   mesh.backup.max-pause data-safeguard: {at: *backup, change: [2m, 30s], undo: routine}
+  mesh.backup.verify-budget data-safeguard: {at: *backup, change: [null, 900MB], undo: routine}
   mesh.isolation isolation-on: {edit: mesh KEY}
   mesh.isolation isolation-off: {at: *mesh, change: [enforce, null]}
-  mesh.shared-secrets environment-crossed: {edit: mesh KEY}
+  mesh.shared-secrets.* environment-crossed: {edit: mesh shared-secrets}
   mesh.check-images security-safeguard: {at: *mesh, change: [true, false], undo: routine}
   mesh.overview.free-text overview-text: {at: [mesh.yaml, overview, KEY], change: [false, true], undo: routine}
   mesh.ask-to-deploy availability-safeguard: {given: &newest {mesh.yaml: {gitmesh: 0.6.0}}, at: *mesh, change: [true, null], undo: routine}
@@ -80,9 +82,9 @@ risks:
   mesh.allow.drop removed: {at: [mesh.yaml, allow], change: [null, {drop: [app@athens]}], also: {assignments/athens/app.yaml: null}}
   mesh.notify.* readers-added: {at: [mesh.yaml, notify], change: ['https://example.org/a', 'https://example.net/a']}
   mesh.notify.* availability-safeguard: {at: [mesh.yaml, notify], change: ['https://example.org/a', null]}
-  mesh.abandon rotation-abandoned: {edit: rotations KEY}
-  mesh.cut-off rotation-forced: {edit: rotations KEY}
-  mesh.reveals revealed: {edit: reveals *}
+  mesh.abandon.* rotation-abandoned: {edit: rotations abandon}
+  mesh.cut-off.* rotation-forced: {edit: rotations cut-off}
+  mesh.reveals.* revealed: {edit: reveals *}
 
   node.address node-address: {edit: node KEY}
   node.{interface-addresses,ipv6} security-safeguard: {edit: node KEY}
@@ -95,6 +97,15 @@ risks:
       - {}
       - seal: 'x25519:4AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAE='
         git: ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIEg3N5sBGa1mnqzSZ4hSQIeWhA6XUiLAyRnh4fMLBbXM
+  node.ports.reserved availability-safeguard: {at: [nodes/thebes.yaml, ports, KEY], change: [[31005], null], undo: routine}
+  node.rollout-label availability-safeguard:
+    given: {spreads/agents.yaml: null}
+    at: [nodes/sparta.yaml, labels]
+    change: [[canary, big], [big]]
+  node.labels availability-safeguard:
+    given: {spreads/agents.yaml: null}
+    at: *node
+    change: [[edge], [edge, canary]]
   node.enrol node-joins: {edit: node KEY}
   node.state node-revoked: {at: *node, change: [null, retired]}
   node.retired security-safeguard: {at: [nodes/thebes.yaml, state], change: [revoked, retired], undo: routine}
@@ -171,6 +182,23 @@ risks:
     change: [false, true]
     undo: routine
   service.modes.*.* readers-added: {at: [modules/app/module.yaml, requires, data, mode], change: ['0700', '0755'], undo: routine}
+  service.opened-files readers-added:
+    given: {modules/app/module.yaml: {containers: {app: {files: {/etc/app: {mode: '0644'}}}}}}
+    at: [modules/app/module.yaml, containers, app, files, /etc/app, text]
+    change: [first, '${key:value}']
+    undo: routine
+  service.opened-files.new-file readers-added:
+    at: [modules/app/module.yaml, containers, app, files, /etc/more]
+    change: [null, {text: '${database:password}', mode: '0640'}]
+    undo: routine
+  service.opened-files.new-secret readers-added:
+    given: {modules/app/module.yaml: {containers: {app: {files: {/etc/app: {mode: '0644'}}}}}}
+    at: [modules/app/module.yaml]
+    change: [{}, {requires: {token: {module: secret, as: token}}, containers: {app: {files: {/etc/app: {text: '${token:value}'}}}}}]
+  service.secret-lengths.* security-safeguard: {at: [modules/app/module.yaml, requires, key, length], change: [64, 16], undo: routine}
+  service.writable.*.* data-safeguard:
+    at: [modules/app/module.yaml, containers, helper, mounts]
+    change: [{/data: {from: data, read-only: true}}, {/data: null, /other: data}]
   service.limits.*.* availability-safeguard:
     given: *newest
     at: [assignments/athens/app.yaml, values, database.connections]
@@ -178,6 +206,17 @@ risks:
     undo: routine
 
   module.exceptions exception-added: {at: &module [modules/app/module.yaml, KEY], change: [null, {TOKEN: It is public.}], undo: routine}
+  module.exceptions.token exception-added:
+    at: [modules/other/module.yaml]
+    change: [null, {module: other, exceptions: {web.token: It is public.}}]
+  module.exceptions.file exception-added:
+    at: [modules/other/module.yaml]
+    change: [null, {module: other, exceptions: {containers.other.files./etc/rc.local: It is public.}}]
+  module.exceptions.tag exception-added: {at: [modules/app/module.yaml, exceptions], change: [null, {2.0@0123456789ab: No image has this tag yet.}]}
+  module.requires.*.was data-safeguard:
+    given: {modules/probe/module.yaml: {requires: {key: {module: secret, takes: never}}}, assignments/athens/probe.yaml: {}}
+    at: [modules/probe/module.yaml, requires]
+    change: [{}, {key: null, cipher: {module: secret, was: key}}]
   module.unused.* availability-safeguard: {edit: module unused}
   module.requires.*.narrow secret-outdated: {edit: module requires.*.narrow}
   module.requires.*.max-age max-age: {edit: module requires.*.max-age}
@@ -208,6 +247,25 @@ risks:
   module.containers.*.image image-source:
     at: &container [modules/app/module.yaml, containers, helper, KEY]
     change: ['docker.io/library/helper:1.0@sha256:…', 'docker.io/other/helper:1.0@sha256:…']
+  module.containers.* image-source:
+    at: [modules/app/module.yaml, containers, side]
+    change: [null, {image: &foreign 'docker.io/other/side:1.0@sha256:…', env: &password {PASSWORD_FILE: {file: '${database:password}'}}}]
+    undo: routine
+  module.jobs.* image-source:
+    at: [modules/app/module.yaml, jobs, export]
+    change: [null, {at: daily, image: *foreign, command: [export], mounts: {/data: data}}]
+    undo: routine
+  module.containers.*.env readers-added: {at: *container, change: [null, *password], undo: routine}
+  module.containers.*.groups security-safeguard: {at: *container, change: [[5], [5, 0]], undo: routine}
+  module.containers.*.name root-user:
+    given: {modules/app/module.yaml: {containers: {helper: {user: '5:5', health: {tcp: 3000}, limits: {memory: 256m}}}}}
+    at: [modules/app/module.yaml, containers]
+    change: [{}, {helper: null, side: {image: 'docker.io/library/helper:1.0@sha256:…'}}]
+    with: [availability-safeguard, availability-safeguard]
+  module.jobs.*.name root-user:
+    given: {modules/app/module.yaml: {jobs: {tidy: {user: '5:5'}}}}
+    at: [modules/app/module.yaml, jobs]
+    change: [{}, {tidy: null, clean: {at: daily, image: 'docker.io/library/tidy:1.0@sha256:…', command: [tidy]}}]
   module.containers.*.user root-user:
     given: {modules/app/module.yaml: {jobs: {tidy: {image: null, like: helper}}}}
     at: *container
@@ -309,12 +367,40 @@ routine:
   own new secret:
     at: [modules/app/module.yaml]
     change: [{}, {requires: {token: {module: secret, as: token}}, containers: {app: {env: {TOKEN_FILE: {file: '${token:value}'}}}}}]
+  own new secret that any user reads:
+    given: {modules/app/module.yaml: {containers: {app: {reads-as: anybody}}}}
+    at: [modules/app/module.yaml]
+    change: [{}, {requires: {token: {module: secret, as: token}}, containers: {app: {env: {TOKEN_FILE: {file: '${token:value}'}}}}}]
+  changed setting: {route: {}, at: [assignments/athens/app.yaml, values, title], change: [One, Two]}
+  stop-first image update:
+    route: {}
+    at: &image [modules/app/module.yaml, containers, app, image]
+    change: &update ['docker.io/library/app:1.0@sha256:…', 'docker.io/library/app:1.1@sha256:…']
+  start-first image update:
+    route: {}
+    given: {modules/app/module.yaml: {containers: {app: {update: start-first, health: {tcp: 3000}, mounts: null, when: {extra: null}}, helper: {mounts: {/data: data}}}}}
+    at: *image
+    change: *update
+  confirmed tag:
+    at: [modules/app/module.yaml]
+    change:
+      - {containers: {app: {image: 'docker.io/library/app:1.0@sha256:aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa'}}}
+      - containers: {app: {image: 'docker.io/library/app:1.0.1@sha256:aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa'}}
+        exceptions: {1.0.1@aaaaaaaaaaaa: The registry serves the same image.}
+  foreign image without secrets or data: {at: [modules/app/module.yaml, containers, side], change: [null, {image: *foreign}]}
+  second container of the same image: {at: [modules/app/module.yaml, containers, side], change: [null, {image: 'docker.io/library/app:1.0@sha256:…', env: *password}]}
+  renamed container:
+    at: [modules/app/module.yaml, containers]
+    change:
+      - {helper: &guarded {image: 'docker.io/library/helper:1.0@sha256:…', user: '5:5', health: {tcp: 3000}, env: *password}}
+      - {helper: null, side: *guarded}
+  label outside the rollout: {at: [nodes/sparta.yaml, labels], change: [[canary, big], [canary]]}
   lead-only without replicas: {given: *newest, at: [assignments/athens/app.yaml, lead-only], change: [[helper], null]}
   move without secrets: {at: [assignments/athens/probe.yaml], change: [{}, null], also: {assignments/thebes/probe.yaml: {as: probe_athens}}}
   unused module: {at: [modules/probe/module.yaml, containers, probe, health], change: [{tcp: 3000}, null]}
   new module with a domain and a path:
     at: [modules/other/module.yaml]
-    change: [null, {module: other, exceptions: {example.com: It is the maker's., /var/lib/other: It is a default.}}]
+    change: [null, {module: other, exceptions: {example.com: It is the maker's., /var/lib/other: It is a default., 192.0.2.1: It is a resolver.}}]
   new service with a site:
     route: {}
     at: [assignments/athens/app.yaml]

@@ -15,7 +15,8 @@ from gitmesh.core.plan.availability import Availability
 from gitmesh.core.plan.key_rules import UNWRITTEN, WHOLE
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.risks import Category, RiskKind
-from gitmesh.report.plans.plan import as_json
+from gitmesh.report.plans.plan import as_json, as_text
+from gitmesh.report.plans.plan_markdown import as_markdown
 from gitmesh.report.plans.risks import blocking_risks
 from tests.core.plan.edited_mesh import (
     APP,
@@ -147,6 +148,13 @@ def test_unclassified_key_fails_every_category(monkeypatch, given):
         assert (risk.kind, risk.detail) == ("key-unjudged", "auto-use")
 
 
+def test_move_with_secrets_states_each_fact_once():
+    moved = {ASSIGNMENT: None, "assignments/thebes/app.yaml": {"as": "app_athens", "uses": ["extra"]}}
+    risks = plan_between({}, moved).risks
+    facts = [(each.kind, each.subject) for each in risks]
+    assert facts == [(RiskKind.DATA_MOVED, f"app@thebes.{each}") for each in ("data", "extra")]
+
+
 def test_purge_is_a_risk():
     removed = merged(MESH, {ASSIGNMENT: None})
     old = resolved(removed, resolved(MESH, EMPTY).record)
@@ -181,9 +189,12 @@ def test_renamed_scheduler_must_stay_on_the_lead():
 def test_new_exception_is_a_risk_and_unmasks_nothing(given):
     exception = {APP: {"exceptions": {"SMTP_PASSWORD": "It is harmless."}}}
     password = container(env={"SMTP_PASSWORD": "Tulip7-sunshine"})
-    shown = as_json(plan_between(given, MESH, exception, password), None, None, "")
+    plan = plan_between(given, MESH, exception, password)
+    shown = as_json(plan, None, None, "")
     assert [(each["category"], each["kind"]) for each in shown["risks"]] == [("security", "exception-added")]
-    assert "SMTP_PASSWORD" in json.dumps(shown["differences"]) and "Tulip7" not in json.dumps(shown)
+    assert "SMTP_PASSWORD" in json.dumps(shown["differences"])
+    for output in (as_text(plan, ""), as_markdown(plan, ""), json.dumps(shown)):
+        assert "SMTP_PASSWORD" in output and "Tulip7" not in output
 
     later = as_json(plan_between(exception, password), None, None, "")
     assert later["risks"] == [] and "Tulip7" in json.dumps(later)

@@ -1,0 +1,53 @@
+"""Routine changes of services that call each other have no risk, so that they merge automatically."""
+
+import pytest
+
+from gitmesh.core.plan.mesh_plan import plan_mesh
+from gitmesh.core.plan.risks import RiskKind
+from tests.core.plan.edited_mesh import merged
+from tests.core.resolve.test_service_calls import (
+    API,
+    API_MODULE,
+    FRONT,
+    module,
+    preview,
+    replicated,
+    resolved,
+    staging,
+)
+
+pytestmark = pytest.mark.rule("G2")
+
+
+def risks_of(given, *edits):
+    """Return the risks of each edit, when they are deployed in turn."""
+    old, found = resolved(given, resolved(given).record), []
+    for edit in edits:
+        given = given | edit
+        new = resolved(given, old.record)
+        found.append([(each.kind, each.subject, each.detail) for each in plan_mesh(old, new).risks])
+        old = new
+    return found
+
+
+@pytest.mark.parametrize("update", ["start-first", None])
+def test_release_of_a_called_service_is_routine(update):
+    old, new = (
+        {API_MODULE: merged(module("api", {}, tag=tag), {"containers": {"web": {"update": update}}})}
+        for tag in (1, 2)
+    )
+    assert risks_of(old, new) == [[]]
+
+
+@pytest.mark.parametrize("given", [{API: {"as": "api"}}, replicated()], ids=["single", "replicated"])
+@pytest.mark.parametrize("is_running", [True, False])
+def test_stop_of_a_called_service_names_its_running_callers(given, is_running):
+    caller = {FRONT: {"as": "front", "stopped": not is_running}}
+    (risks,) = risks_of(given | caller, {API: given[API] | {"stopped": True}})
+    callers = [(RiskKind.PROVIDER_INTERRUPTED, "api@sparta", "front@athens")] if is_running else []
+    assert risks == [(RiskKind.STOPPED, "api@sparta", ""), *callers]
+
+
+def test_opening_updating_and_closing_a_preview_is_routine():
+    opened, updated = (preview("front", 7, images={"web": f"pr-7@sha256:{e * 64}"}) for e in "ab")
+    assert risks_of(staging("front") | staging("api"), opened, updated, dict.fromkeys(opened)) == [[], [], []]
