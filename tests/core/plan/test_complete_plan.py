@@ -4,8 +4,10 @@ import os
 from itertools import pairwise
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.core.declare.declarations import build_declarations
+from gitmesh.core.model.ids import assignment_of
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.resolve.resolver import resolve
@@ -21,12 +23,13 @@ def specs_of(resolution):
     return {id_: spec for each in declarations for id_, spec in each.assignments.items()}
 
 
-def with_new_names(spec, renamed):
-    """A provider does nothing about a consumer's new ID, and the plan shows the node's new name once."""
-    text = repr(spec)
-    for old, new in renamed.items():
-        text = text.replace(f"@{old}.", f"@{new}.").replace(f"node='{old}'", f"node='{new}'")
-    return text
+def declared_parts(resolution):
+    """Yield each part of a declaration with the service under which a plan shows it."""
+    for id_, spec in specs_of(resolution).items():
+        own = {name: replace(each, consumers=(), left={}) for name, each in spec.provides.items()}
+        yield spec.lead or id_, id_, repr(replace(spec, provides=own))
+        for provision in spec.provides.values():
+            yield from ((assignment_of(each.to), id_, repr(each)) for each in provision.consumers)
 
 
 @pytest.mark.integration
@@ -44,13 +47,8 @@ def test_plan_names_each_service_whose_declaration_differs(seed):
         plan = plan_mesh(old, new)
         shown = as_json(plan, None, None, "")
         named = {id_ for each in shown["services"] for id_ in (each["assignment"], each["was"])}
-        previous, current = (
-            {id_: with_new_names(spec, plan.renamed) for id_, spec in specs_of(each).items()}
-            for each in (old, new)
-        )
-        assert {id_ for id_ in {*previous, *current} if previous.get(id_) != current.get(id_)} <= named, (
-            action
-        )
+        differing = {*declared_parts(old)} ^ {*declared_parts(new)}
+        assert all(service in named or id_ in named for service, id_, _ in differing), action
         if {path for path, _ in before.items() ^ after.items()} - {RECORD_PATH}:
             assert heading(plan) != "nothing changes", action
 
