@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
 from gitmesh.core.model.ids import module_of, renamed_id
 from gitmesh.core.model.isolation import ServiceTarget, parse_target
@@ -18,9 +18,7 @@ def caller_risks(
 ) -> Iterator[PlanRisk]:
     """Yield the risks. `moved` maps old assignment IDs to new ones, and `renamed` old nodes."""
     yield from _new_call_risks(old, new, moved)
-    yield from _moved_service_risks(
-        new, {id_ for was, id_ in moved.items() if renamed_id(was, renamed) != id_}
-    )
+    yield from _changed_address_risks(old, new, moved, renamed)
     for service, callers in _callers_of_lost_addresses(old, new, moved, renamed).items():
         yield PlanRisk(RiskKind.ADDRESS_GONE, service, others=tuple(sorted(callers)))
 
@@ -40,14 +38,27 @@ def _new_call_risks(old: Resolution, new: Resolution, moved: Mapping[str, str]) 
             yield PlanRisk(RiskKind.CONNECTS, caller.id, service.id)
 
 
-def _moved_service_risks(new: Resolution, moved: Collection[str]) -> Iterator[PlanRisk]:
-    """Yield the services whose calls fail until they have restarted. Replicas keep answering."""
-    callers: dict[str, set[str]] = {}
+def _changed_address_risks(
+    old: Resolution, new: Resolution, moved: Mapping[str, str], renamed: Mapping[str, str]
+) -> Iterator[PlanRisk]:
+    """Yield the services whose calls fail until both sides have restarted, or that will need HTTPS."""
+    callers: dict[tuple[RiskKind, str], set[str]] = {}
+    old_ids = {id_: was for was, id_ in moved.items()}
     for call in service_calls(new.mesh, new.bindings):
-        if call.by in moved and not (call.consumer.stopped or new.mesh.assignments[call.by].replicas):
-            callers.setdefault(call.by, set()).add(call.consumer.id)
-    for service, ids in callers.items():
-        yield PlanRisk(RiskKind.PROVIDER_INTERRUPTED, service, first_and_more(sorted(ids), 6))
+        caller = call.consumer.id
+        was = old.mesh.assignments.get(old_ids.get(call.by, call.by))
+        if was is None or call.consumer.stopped or old_ids.get(caller, caller) not in old.mesh.assignments:
+            continue
+        if new.mesh.assignments[call.by].replicas:
+            if not was.replicas:
+                callers.setdefault((RiskKind.CALLS_ROUTED, call.by), set()).add(caller)
+        elif (
+            renamed_id(was.id, renamed) != call.by
+            or old.record.of(was.id).ports != new.record.of(call.by).ports
+        ):
+            callers.setdefault((RiskKind.PROVIDER_INTERRUPTED, call.by), set()).add(caller)
+    for (kind, service), ids in callers.items():
+        yield PlanRisk(kind, service, first_and_more(sorted(ids), 6))
 
 
 def _callers_of_lost_addresses(

@@ -17,7 +17,7 @@ from gitmesh.core.contract.values import DEFAULT_SECRET_LENGTH, generated_length
 from gitmesh.core.definition.reads import module_texts
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.hosted import is_hosted
-from gitmesh.core.model.http_service import provision_of
+from gitmesh.core.model.http_service import is_service_contract
 from gitmesh.core.model.mesh import Json, ProviderKind, Provision, Schema
 from gitmesh.core.model.reference import references
 from gitmesh.core.plan.risks import PlanRisk, RiskKind
@@ -101,7 +101,8 @@ def contract_risks(old: Resolution, new: Resolution, moved: Mapping[str, str]) -
     old_ids = {id_: was for was, id_ in moved.items()}
     is_edited = cache(lambda provider, contract: _is_offer_edited(old, new, provider, contract))
     for (id_, name), binding in new.bindings.items():
-        if binding.requirement.kind is not ProviderKind.MODULE:
+        is_call = is_service_contract(new.mesh, binding.contract.name)  # see `caller_risks`
+        if binding.requirement.kind is not ProviderKind.MODULE or is_call:
             continue
         was = old_ids.get(id_, id_)
         earlier = old.bindings.get((was, name)) or old.bindings.get((was, binding.requirement.was or name))
@@ -122,9 +123,7 @@ def contract_risks(old: Resolution, new: Resolution, moved: Mapping[str, str]) -
 
 def _provision_of(resolution: Resolution, provider: str, contract: str) -> Provision:
     mesh = resolution.mesh
-    provision = provision_of(mesh, mesh.assignments[provider], contract)
-    assert provision is not None
-    return provision
+    return mesh.modules[mesh.assignments[provider].module].provides[contract]
 
 
 def _is_offer_edited(old: Resolution, new: Resolution, provider: str, contract: str) -> bool:

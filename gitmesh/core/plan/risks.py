@@ -98,6 +98,7 @@ class RiskKind(StrEnum):
     STOPPED = "stopped"
     URL_GONE = "url-gone"
     ADDRESS_GONE = "address-gone"
+    CALLS_ROUTED = "calls-routed"
     PROVIDER_INTERRUPTED = "provider-interrupted"
     ADMINISTRATOR_CHANGED = "administrator-changed"
     PROVISIONING_CHANGED = "provisioning-changed"

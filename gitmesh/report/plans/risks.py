@@ -100,6 +100,7 @@ _SENTENCES = {
     RiskKind.STOPPED: "{} will be stopped until resumed",
     RiskKind.URL_GONE: "{} will no longer serve {}",
     RiskKind.ADDRESS_GONE: "{} will leave its address",
+    RiskKind.CALLS_ROUTED: "{} will be called through its route, whose certificate {} must trust",
     RiskKind.PROVIDER_INTERRUPTED: "{} will be interrupted, which affects {}",
     RiskKind.ADMINISTRATOR_CHANGED: "{} will sign in as another administrator ({}); from PostgreSQL 16, "
     "logins cannot change until you run the GRANT that `gitmesh status` then prints",

@@ -16,6 +16,7 @@ from gitmesh.core.model.revision import copy_digest
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.risks import RiskKind
 from gitmesh.core.resolve.resolver import resolve
+from gitmesh.core.resolve.service_calls import admitted_environment_warnings
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.cache import Cache
 from tests.cli.small_mesh import FILES as SMALL
@@ -252,6 +253,15 @@ def test_replicated_service_is_called_through_its_route_at_the_edge():
     assert address(resolution) == "https://api.example.org"
     assert specs(resolution)["front@athens"].hosts == {"api.example.org": "10.7.0.11"}
     assert paths(resolution) == []
+    single = resolved({API: ROUTED})
+    kinds = {each.kind for each in plan_mesh(single, resolved(replicated(), single.record)).risks}
+    assert kinds - {RiskKind.REPLICA_ADDED} == {RiskKind.CALLS_ROUTED}
+
+
+@pytest.mark.parametrize(("node", "warnings"), [("athens", 1), ("sparta", 0)])
+def test_allow_list_that_admits_staging_with_a_caller_gets_a_warning(node, warnings):
+    resolution = resolved(replicated(**{"web.allow": ["10.89.0.0/16"]}) | staging("blog", node))
+    assert len([*admitted_environment_warnings(resolution.reader)]) == warnings
 
 
 @pytest.mark.parametrize(
