@@ -387,5 +387,5 @@ def local_assignment(root: Path, name: str) -> tuple[Declaration, str]:
 
 def require_running(declaration: Declaration, id_: str) -> None:
     """Raise `CommandError` if the assignment is declared as stopped."""
-    if declaration.assignments[id_].stopped:
-        raise CommandError(f"{id_} is stopped", f"gitmesh resume {id_} --sync")
+    if (spec := declaration.assignments[id_]).stopped:
+        raise CommandError(f"{id_} is stopped", f"gitmesh resume {spec.lead or id_} --sync")

@@ -19,7 +19,7 @@ def edge_lines(verdict: ChangeVerdict) -> list[str]:
     status, lines = verdict.status, []
     nodes = {id_: node for node in status.nodes for id_ in node.assignments}
     for edge, urls in sorted(_unverified_urls(verdict).items()):
-        outages = [_edge_outage(nodes[id_], id_) for id_ in status.copies_of(edge) if id_ in nodes]
+        outages = [_edge_outage(nodes[id_], id_, edge) for id_ in status.copies_of(edge) if id_ in nodes]
         if outages and all(outages) and (first := outages[0]):
             state, command = first
             lines += [f"the edge {edge} {state}, and {join_with_and(urls, 3)} cannot be served without it"]
@@ -40,13 +40,13 @@ def _unverified_urls(verdict: ChangeVerdict) -> dict[str, list[str]]:
     return urls
 
 
-def _edge_outage(node: NodeStatus, id_: str) -> tuple[str, str] | None:
+def _edge_outage(node: NodeStatus, id_: str, lead: str) -> tuple[str, str] | None:
     """Return the state of an edge's copy that does not serve, and the command for it."""
     if any((each.subject, each.reason) == (id_, Reason.ASSIGNMENT_PAUSED) for each in node.conditions):
         return "is stopped or paused on its node", f"gitmesh resume {id_}"
     version = serving_version(node, id_)
     if version is Serving.STOPPED:
-        return "is stopped", f"gitmesh resume {id_} --sync"
+        return "is stopped", f"gitmesh resume {lead} --sync"
     if version is Serving.NONE:
         return "is down", f"gitmesh logs {id_}"
     return ("is on a node that does not report", f"gitmesh status {id_}") if node.silent else None
