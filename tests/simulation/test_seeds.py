@@ -13,7 +13,8 @@ from tests.simulation.schedule import generate_schedule
 from tests.simulation.steps import STEPS
 
 pytestmark = pytest.mark.integration
-FIXED_SEEDS = range(len(OPERATIONS))
+FIXED_SEEDS = (*range(len(OPERATIONS)), 44, 102)
+"""One seed favours each operation. The last two add a forge's return, `hand` and a failing release job."""
 FRESH_SEEDS = int(os.environ.get("GITMESH_SIMULATIONS", "20"))
 SEEDS_PER_TEST = 20
 FAULTS = (
