@@ -104,6 +104,18 @@ def test_later_release_applies_new_options_and_accepts_the_first_ones(shop):
     assert not shop.release("shop", *first)["changed"]
 
 
+def test_later_release_lets_two_services_call_each_other(shop):
+    shop.world.edit("mesh.yaml", ["gitmesh"], __version__)
+    shop.world.commit_push()
+    shop.release("api", "--without=web", "--yes")
+    shop.release("shop", "--with=service/api", "--yes")
+    shop.release("api", "--with=service/shop", "--yes")
+    assert not shop.release("api", "--without=web", "--with=service/shop", "--yes")["changed"]
+    assignments = open_mesh(shop.world.mesh).mesh.assignments
+    assert assignments["api@athens"].pins == {"shop": "shop@athens"}
+    assert assignments["shop@athens"].pins["api"] == "api@athens"
+
+
 def test_a_proposed_first_release_takes_corrected_options(shop):
     def propose(*words):
         return shop.release("shop", "--yes", "--pr", *words, code=75)["pull_request"]["branch"]
