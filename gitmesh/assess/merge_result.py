@@ -29,7 +29,10 @@ from gitmesh.core.model.service_outcomes import (
 
 _NOT_REQUESTED = SiteProbe(SiteAnswer.UNREACHED, "the controller requests no sites")
 """With this answer, the verdict relies on each node's own check of its sites."""
-_OF_ANY_VERSION = (Reason.AWAITS_PULL, Reason.ASSIGNMENT_PAUSED, Reason.AWAITS_VAULT, Reason.SECRET_REJECTED)
+_OF_ANY_VERSION = (
+    *(Reason.AWAITS_PULL, Reason.AWAITS_ROLLOUT, Reason.ASSIGNMENT_PAUSED),
+    *(Reason.AWAITS_VAULT, Reason.SECRET_REJECTED),
+)
 _OF_A_START = (Reason.STARTING, Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY)
 _OF_ABSENT_NODE = (Reason.NODE_SILENT, Reason.NODE_UNREPORTED, Reason.NODE_UNREACHABLE, Reason.AWAITS_PULL)
 _DELAYS = (Reason.TUNNEL_SILENT, Reason.AWAITS_VAULT, Reason.AWAITS_PROVIDER, Reason.ROLLOUT_STOPPED)
@@ -261,7 +264,8 @@ def _without_earlier_problems(node: NodeStatus, scope: MergeScope, status: MeshS
     """Drop what a node reported about copies that did not have the change, which may be their fix."""
     changed = {copy for each in scope.services for copy in status.copies_of(each)}
     if node.has_accepted(status.seq) or (node.seq or 0) >= scope.deploy:
-        changed.intersection_update(node.outdated)
+        held = (each.subject for each in node.conditions if each.reason is Reason.AWAITS_ROLLOUT)
+        changed.intersection_update((*node.outdated, *held))
     kept = [each for each in node.conditions if _owner(each) not in changed or each.reason in _OF_ANY_VERSION]
     return node if len(kept) == len(node.conditions) else replace(node, conditions=kept)
 
