@@ -34,6 +34,7 @@ from gitmesh.core.model.revision import altered_revisions
 from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.deploy.run import DeployResult
 from gitmesh.repo.git.approved_commit import PastApproval
+from gitmesh.repo.git.last_record import record_at
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.run import PushDeclinedError, RemoteError, RepoError
 from gitmesh.repo.git.tree import changed_files
@@ -151,9 +152,7 @@ class MergeObserver:
                 edits = self._replaced(change, approval.commit)
                 lost: set[str] = set()
                 if edits or approval.seq == scope.approval or names & self._altered_by(approval):
-                    lost = self._edits(change).overridden_services(
-                        approval.commit, names, is_edited_again=bool(edits)
-                    )
+                    lost = self._overridden(change, approval, names, is_edited_again=bool(edits))
                 if edits and self._replaced_paths(change, approval.commit) == self._paths(change):
                     lost |= names
                 edits = edits or _describe_overrides(lost - found.services)
@@ -162,6 +161,20 @@ class MergeObserver:
                 found.is_early |= bool(edits) and approval.seq == scope.approval
             found.approval = approval.seq
         return found
+
+    def _overridden(
+        self, change: MergedChange, approval: PastApproval, names: set[str], *, is_edited_again: bool
+    ) -> set[str]:
+        """Return the services whose values `approval` lacks, without those that only lost a recorded port."""
+        edits = self._edits(change)
+        lost = edits.overridden_services(approval.commit, names, is_edited_again=is_edited_again)
+        if lost <= names:
+            return lost
+        # The current record may have given a removed service's port to one of the change's.
+        edits = replace(edits, record=record_at(self._cache, f"{approval.at}^"))
+        return lost & (
+            names | edits.overridden_services(approval.commit, names, is_edited_again=is_edited_again)
+        )
 
     def _altered_by(self, approval: PastApproval) -> set[str]:
         """Return the names of the services that a deployment has altered, without resolving any commit."""
