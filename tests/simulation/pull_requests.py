@@ -12,7 +12,7 @@ from tests.simulation.machines.machines import TEAMMATE
 from tests.simulation.operations import OPERATIONS
 from tests.simulation.oracle.commands import check_edit
 from tests.simulation.oracle.comments import advised_revert
-from tests.simulation.oracle.intent import Commit
+from tests.simulation.oracle.intent import SERVICES, Commit
 from tests.simulation.oracle.ledger import Check, Falsehood
 from tests.simulation.oracle.plans import check_plan
 from tests.simulation.scene import Scene
@@ -62,6 +62,10 @@ def play_revert(scene: Scene, back: int) -> None:
         falsehoods.append(Falsehood("git-fails", f"git answers {error.stderr!r}"))
     if advice:
         scene.ledger.judge(Check.REVERT_ADVICE, f"a comment advised `{advice}`", falsehoods)
+    files = [each.stem for each in scene.machines.clone_of(TEAMMATE).glob("assignments/*/*.yaml")]
+    if any(files.count(each) > 1 for each in SERVICES):  # the oracle knows one lead for each service
+        scene.machines.discard_edits(TEAMMATE)
+        return
     if revert := _merge(scene, "Revert a change", {}, unchecked=False):
         scene.counts["revert"] += 1
         scene.advised_reverts += [revert] if advice else []

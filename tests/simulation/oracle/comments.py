@@ -53,7 +53,8 @@ def check_comment(ledger: Ledger, commit: Commit, comment: str, reported: Mappin
     colour, text = colour_of(comment), " ".join(re.sub("<!--.*?-->", "", comment).split())
     claim = f"the comment on commit {commit.number} says {text[:200]!r}"
     if colour == GREEN:
-        is_void = "Nothing to deploy" in comment and _only_undoes_undeployed_changes(ledger, commit)
+        claims_no_effect = "Nothing to deploy" in comment or "affects no service" in comment
+        is_void = claims_no_effect and _only_undoes_undeployed_changes(ledger, commit)
         ledger.judge(Check.GREEN_COMMENT, claim, [] if is_void else unmet_parts(ledger, commit))
         ledger.confirmed.setdefault(commit.number, ledger.main.tip.number)
     elif colour == RED:
