@@ -55,7 +55,8 @@ def with_stored_inputs(
     known = _input_files(stored)
     # Older formats list no inputs. Any that the node has seen or the program mentions may then be a name.
     seen = (
-        *(name for each in (*provision.consumers, *accepted.values()) for name in _input_files(each)),
+        *(name for each in provision.consumers for name in _input_files(each)),
+        *(name for each in accepted.values() for name in _input_files(each)),
         *(name for name in mentioned if consumer.as_ not in accepted or not name.endswith("/")),
     )
     inputs = dict.fromkeys(seen, True) if provision.inputs is None else provision.inputs

@@ -4,8 +4,7 @@ import pytest
 
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.risks import RiskKind
-from tests.core.plan.edited_mesh import merged
-from tests.core.resolve.test_service_calls import (
+from tests.core.called_services import (
     API,
     API_MODULE,
     FRONT,
@@ -15,6 +14,7 @@ from tests.core.resolve.test_service_calls import (
     resolved,
     staging,
 )
+from tests.core.plan.edited_mesh import merged
 
 pytestmark = pytest.mark.rule("G2")
 
