@@ -73,7 +73,9 @@ def check_comment(ledger: Ledger, commit: Commit, comment: str, reported: Mappin
 
 def why_not_superseded(ledger: Ledger, commit: Commit) -> Iterator[Falsehood]:
     def touched(each: Commit) -> set[str]:
-        return {*each.paths, *ledger.main.changed_services(each)}
+        has_new_caller = {*each.callers} - {*ledger.main.parent_of(each).callers}
+        read = ["shop"] if has_new_caller and each is commit else []  # it gets that service's address
+        return {*each.paths, *ledger.main.changed_services(each), *read}
 
     if all(touched(commit).isdisjoint(touched(each)) for each in ledger.main.since(commit)[1:]):
         yield Falsehood("not-replaced", "no later commit has changed its files or services")
