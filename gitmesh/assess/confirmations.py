@@ -80,7 +80,7 @@ def only_declared_revisions(node: NodeStatus, declaration: Declaration) -> NodeS
         copies={id_: each for id_, each in copies.items() if each.revision == digests.get(id_)},
         routes={to: each for to, each in (routes or {}).items() if each == requests.get(to)},
     )
-    return replace(node, confirmed=current, outdated=copies.keys() - current.copies.keys())
+    return replace(node, confirmed=current, outdated={*copies, *specs} - current.copies.keys())
 
 
 def with_secret_conditions(
