@@ -14,7 +14,13 @@ from gitmesh.app.edits.earlier_config import (
     service_differs,
     with_earlier_config,
 )
-from gitmesh.app.edits.rollback_target import RollbackTarget, approved_commits, failing_since, healthy_commits
+from gitmesh.app.edits.rollback_target import (
+    RollbackTarget,
+    approved_commits,
+    failing_since,
+    healthy_commits,
+    version_at,
+)
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.assess.history import SHORT_COMMIT, HistoryEntry, HistoryEvent
@@ -107,7 +113,12 @@ def _obstacles_since(
         return False, []
     if service.id not in earlier.mesh.assignments:
         return True, []  # the search for a target judges additions and moves
-    restored = with_earlier_config(checkout, earlier, service)
+    return _obstacles_between(earlier, with_earlier_config(checkout, earlier, service), checkout, service)
+
+
+def _obstacles_between(
+    earlier: Checkout, restored: Checkout, checkout: Checkout, service: Assignment
+) -> tuple[bool, list[LastingChange]]:
     is_restorable = service_differs(checkout, restored, service.id)
     lasting = list(lasting_changes(checkout, earlier, restored, service))
     if service.environment != earlier.mesh.assignments[service.id].environment:
@@ -119,8 +130,9 @@ def _aimed_at(
     commit: str, obstacles: Sequence[LastingChange], checkout: Checkout, service: Assignment
 ) -> list[LastingChange]:
     """Let the obstacles' commands return to `commit`, or two bad versions would advise each other."""
-    is_restorable, remaining = _obstacles_since(commit, checkout, service)
-    if is_restorable and not remaining:
+    version = version_at(checkout, service, commit, any_identity=True)  # as `--to` finds it
+    is_restorable, remaining = _obstacles_between(version.earlier, version.restored, checkout, service)
+    if is_restorable and not (remaining or version.restored.resolve()[1]):
         fix = f"gitmesh rollback {service.id} --to {commit[:SHORT_COMMIT]} --sync"
         return [
             LastingChange(each.text, "to return to the last healthy version", fix) for each in obstacles[:1]

@@ -223,7 +223,7 @@ def target_at(
 ) -> RollbackTarget:
     """Return the version at `revision`, even if it has failed. Raises CommandError and RepoError."""
     try:
-        version = _version_at(checkout, service, revision, any_identity=True)
+        version = version_at(checkout, service, revision, any_identity=True)
     except NoSuchCommitError as error:
         raise NoSuchCommitError(
             f"{error.message}\n--to takes a value from the COMMIT column of the history, not a VERSION",
@@ -336,7 +336,7 @@ def _deployed_configs(
         starts = [index for index, commit in enumerate(commits) if commit in changes]
         for start, end in zip(starts, [*starts[1:], None], strict=False):
             alike = commits[start:end]
-            version = _version_at(checkout, service, alike[0])
+            version = version_at(checkout, service, alike[0])
             if version.ran_as != ran_as:
                 commits, ran_as = commits[start:], version.ran_as
                 break
@@ -424,7 +424,7 @@ def _command_for(service: Assignment, config: _DeployedConfig) -> str:
     return f"gitmesh rollback {service.id} --to {config.commits[-1][:12]}"
 
 
-def _version_at(
+def version_at(
     checkout: Checkout, service: Assignment, revision: str, *, any_identity: bool = False
 ) -> EarlierVersion:
     """Return the service's version at `revision`, even if it ran on another node then."""
