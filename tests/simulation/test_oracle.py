@@ -7,6 +7,7 @@ import pytest
 
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.health import Health, HealthState, PageResponse
+from gitmesh.host.node.programs import ContainerError
 from tests.simulation.histories import play_history
 from tests.simulation.machines import containers
 from tests.simulation.machines.machines import Machines
@@ -119,6 +120,10 @@ def restart_in_every_pull(patch):
     patch.setattr(Machines, "run_pull", run_and_restart)
 
 
+def claim_an_update(_node, _declaration, id_, *_):
+    raise ContainerError(f"{id_} is being updated")
+
+
 RETITLE = ("set-title", "wiki", "t1")
 CRASH = ("set-title", "wiki", "t1-crashes")
 OF_SUCCESS = [Check.STATUS_HEALTHY, Check.STATUS_FACTS, Check.HISTORY_OUTCOME, Check.CONVERGENCE]
@@ -162,6 +167,21 @@ CASES = {
         [merge(*RETITLE), *ROUND],
         change_comments("⏳", "⏭"),
         [Check.SUPERSEDED_COMMENT],
+    ),
+    "comment denies its effect": (
+        [merge(*RETITLE), *ROUND],
+        change_comments("### ⏳", "### ✅ This change affects no service."),
+        [Check.GREEN_COMMENT],
+    ),
+    "new caller gives up for an unrelated change": (
+        [merge("add-or-remove-caller", "sparta"), merge("set-title", "shop", "t1"), *ROUND],
+        change_comments("⏳", "⏭"),
+        [Check.SUPERSEDED_COMMENT],
+    ),
+    "restart invents an update": (
+        [command("restart", "wiki")],
+        replace_attribute("gitmesh.host.operate.restart._restart_start_first", claim_an_update),
+        [Check.COMMAND_FAILURE],
     ),
     "replica breaks": (
         [command("set-replicas", "shop", ["sparta"]), command("set-image", "shop", "1.1")],

@@ -174,6 +174,8 @@ def _unfounded_failure(ledger: Ledger, ending: Ending) -> Iterator[Falsehood]:
         return  # it has lost a race with a teammate's edit
     if ending.words[0] in ("restart", "resume") and not (commit or wait) and _lacks_a_copy(ledger, ending):
         return
+    if "is being updated" in message and _has_second_container(ledger, ending, message):
+        return
     if "with its latest secrets has already failed" in message and _failed_with_other_secret(ledger, ending):
         return
     broken = {each.service for each in failures_since(ledger, ending.moment)}
@@ -198,6 +200,12 @@ def _failed_with_other_secret(ledger: Ledger, ending: Ending) -> bool:
         if old and replace(failed.settings, secret=old.settings.secret) == old.settings != failed.settings:
             return True
     return False
+
+
+def _has_second_container(ledger: Ledger, ending: Ending, message: str) -> bool:
+    """Return whether the copy that the message names has a container on trial beside the serving one."""
+    spare = (each for moment in ledger.truth.moments[ending.moment :] for each in moment.spare)
+    return any(f"{each.copy} is being updated" in message for each in spare)
 
 
 def _lacks_a_copy(ledger: Ledger, ending: Ending) -> bool:

@@ -29,6 +29,8 @@ GREEN, RED, SUPERSEDED, PENDING = "✅", "❌", "⏭", "⏳"
 _ROW = re.compile(r"^- `([\w-]+@\w+)`:? (.*)$", re.MULTILINE)
 _REVERT = re.compile(r"^git revert .*$", re.MULTILINE)
 _ADVISES_REVERT = re.compile(r"To undo|\bgit revert|\*\*Revert\*\*")
+_OF_ADDRESS = {"lead", "replicas", "host"}
+"""The parts of `shop` that decide the address which its callers get."""
 _COMMAND = re.compile(r"`(gitmesh [^`]+)`")
 
 
@@ -73,9 +75,11 @@ def check_comment(ledger: Ledger, commit: Commit, comment: str, reported: Mappin
 
 def why_not_superseded(ledger: Ledger, commit: Commit) -> Iterator[Falsehood]:
     def touched(each: Commit) -> set[str]:
-        has_new_caller = {*each.callers} - {*ledger.main.parent_of(each).callers}
-        read = ["shop"] if has_new_caller and each is commit else []  # it gets that service's address
-        return {*each.paths, *ledger.main.changed_services(each), *read}
+        parent = ledger.main.parent_of(each)
+        has_new_caller = {*each.callers} - {*parent.callers}
+        has_new_address = {*each.services["shop"].changed_parts(parent.services["shop"])} & _OF_ADDRESS
+        is_about_calls = has_new_caller if each is commit else has_new_address
+        return {*each.paths, *ledger.main.changed_services(each), *(["calls"] if is_about_calls else [])}
 
     if all(touched(commit).isdisjoint(touched(each)) for each in ledger.main.since(commit)[1:]):
         yield Falsehood("not-replaced", "no later commit has changed its files or services")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from dataclasses import replace
 
 from tests.simulation.oracle.effects import has_failed, served_since
 from tests.simulation.oracle.intent import Commit
@@ -81,6 +82,8 @@ def _falsehoods(
     main, current = ledger.main, ledger.main.parent_of(result)
     before, after = current.services[service], result.services[service]
     last, target = _last_change(ledger, service, current), main.find(stated["to"]).services[service]
+    if after.lead in target.replicas:  # a move to a replica's node swaps the two, and stays
+        target = replace(target, replicas=tuple(sorted({*target.nodes} - {after.lead})))
     due, undone = _changed_parts(ledger, service, last), {*after.changed_parts(before)}
     if "provider" in due | undone:  # it gets that provider's present value
         due, undone = due - {"api"}, undone - {"api"}
