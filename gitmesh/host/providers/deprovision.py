@@ -195,14 +195,14 @@ class Deprovisioner(Struct, frozen=True):
         if spec is None or provision is None or _is_still_served(spec, provision, consumer.as_):
             return True
         try:
-            adapter = adapter_of(provision, self.enter)
+            adapter, doubtful = adapter_of(provision, self.enter), list[str]()
             if provision.adapter == "exec":
                 accepted = {
                     key.rpartition("/")[2]: each
                     for key, each in self.inputs.items()
                     if key.startswith(resource_key(provider, contract, ""))
                 }
-                consumer = with_stored_inputs(
+                consumer, doubtful = with_stored_inputs(
                     consumer, spec, provision, accepted, purge=action is _purge_at_backend
                 )
             backend = backend_of(
@@ -230,6 +230,11 @@ class Deprovisioner(Struct, frozen=True):
                 for name, text in consumer.serves.items()
                 if provision.inputs and provision.inputs.get(f"serves/{name}")
             )
+            if doubtful and action is _purge_at_backend:
+                description += (
+                    ", unless the program needed inputs that are unknown or in use again "
+                    f"({', '.join(doubtful)}), so check the server"
+                )
             self.provided.changes.append(f"{provider}: {description}{''.join(names)}")
             return True
         return False

@@ -45,11 +45,12 @@ def with_stored_inputs(
     accepted: Mapping[str, ProgramInputs],
     *,
     purge: bool,
-) -> Consumer:
+) -> tuple[Consumer, list[str]]:
     """Return a removed consumer with the values that the program `accepted`, which are keyed by identity.
 
-    A program could take a missing file for an empty name, which may address every consumer's data. Raises
-    `RejectedError` for a `purge` if the program may read a name that is unknown, or is a current consumer's.
+    Also returns the inputs that the program may read, but that are unknown or a current consumer's. They get
+    a placeholder, because a program could take a missing file for an empty name, which may address every
+    consumer's data. Raises `RejectedError` for a `purge` that certainly reads such a name, or a missing file.
     """
     stored, mentioned = accepted.get(consumer.as_, ProgramInputs()), _mentioned_inputs(spec, provision)
     known = _input_files(stored)
@@ -57,7 +58,7 @@ def with_stored_inputs(
     seen = (
         *(name for each in provision.consumers for name in _input_files(each)),
         *(name for each in accepted.values() for name in _input_files(each)),
-        *(name for name in mentioned if consumer.as_ not in accepted or not name.endswith("/")),
+        *(name for name in mentioned if _is_file(name) or not (accepted or provision.consumers)),
     )
     inputs = dict.fromkeys(seen, True) if provision.inputs is None else provision.inputs
     # A served name contains the identity, so only parameters can pass from one consumer to another.
@@ -69,12 +70,12 @@ def with_stored_inputs(
         for name in unique
         if known[name] == other.get(name)
     }
-    unsafe = sorted(
-        name for name in taken | (inputs.keys() - known) if inputs[name] and name.startswith(mentioned)
-    )
+    doubtful = sorted(name for name in taken | (inputs.keys() - known) if name.startswith(mentioned))
+    names = provision.inputs or {}
+    unsafe = [name for name in doubtful if name in mentioned and (names.get(name) or name.endswith("/"))]
     if purge and unsafe:
         raise RejectedError(
-            f"the provisioner program may read {', '.join(unsafe)}, "
+            f"the provisioner program reads {', '.join(unsafe)}, "
             + (
                 "which a current consumer now has; its data stays if you withdraw the request with "
                 "`gitmesh purge ID --done`"
@@ -82,15 +83,19 @@ def with_stored_inputs(
                 else "which this node does not know; withdraw the request with `gitmesh purge ID --done`, "
                 "deploy the consumer again, then remove and purge it"
             )
-            + ("" if provision.inputs else "; with the format 0.7.0, only names prevent a purge")
+            + ("" if provision.inputs else "; or raise the mesh's format to 0.7.0")
         )
     return replace(
         consumer,
         asks=stored.asks,
         serves=plain_fields(stored.serves),
-        unknown=tuple(name for name in inputs if name not in known and not name.endswith("/")),
+        unknown=tuple(name for name in inputs if name not in known and _is_file(name)),
         taken=tuple(taken),
-    )
+    ), doubtful
+
+
+def _is_file(mention: str) -> bool:
+    return bool(mention.partition("/")[2])
 
 
 def _input_files(values: ConsumerSpec | ProgramInputs) -> dict[str, object]:
@@ -103,7 +108,8 @@ def _input_files(values: ConsumerSpec | ProgramInputs) -> dict[str, object]:
 def _mentioned_inputs(spec: AssignmentSpec, provision: ProvisionSpec) -> tuple[str, ...]:
     """Return the prefixes of the inputs that the command and its container's files mention.
 
-    A program that is neither a declared file nor a script in the command may read any input.
+    A program that is neither a declared file nor a script in the command may read any input. Its
+    prefixes have no slash, unlike the folders that a program is known to read.
     """
     command, container = provision.options["command"], spec.containers.get(provision.options["in"])
     files = container.files if container else {}
@@ -114,5 +120,5 @@ def _mentioned_inputs(spec: AssignmentSpec, provision: ProvisionSpec) -> tuple[s
     return (
         tuple(f"{folder}/{name}" for text in texts for folder, name in _MENTION.findall(text))
         if any(word in files or " " in str(word) for word in command)
-        else ("asks/", "serves/")
+        else ("asks", "serves")
     )

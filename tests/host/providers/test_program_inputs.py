@@ -10,6 +10,7 @@ from gitmesh.host.node.state import PROGRAM_INPUTS, SERVED
 from gitmesh.host.runtimes.files import FilesRuntime
 from tests.authoring.guide import documented_examples
 from tests.catalogue.desk_mesh import CONSUMER, CONTRACT, PROGRAM, PROVIDER, Mesh, desk_shell
+from tests.real import PROJECT
 
 pytestmark = [pytest.mark.integration, pytest.mark.rule("D5")]
 
@@ -67,6 +68,14 @@ class Desk(Mesh):
         """Deploy a purge request, and return the reasons of the problems that remain."""
         self.run("purge", id_, *options)
         return [each.reason for conditions in self.deploy() for each in conditions]
+
+    def purge_line(self, id_):
+        """Deploy a purge request that succeeds, and return the node's change line."""
+        self.run("purge", id_)
+        self.world.commit_push()
+        self.world.deploy()
+        (line,) = (each for each in self.world.pull("sparta").new if "purged" in each)
+        return line
 
     def forget_inputs(self):
         """Leave the state of a release before 0.7.0, which another machine would lack too."""
@@ -163,17 +172,17 @@ def test_orphans_of_an_older_release_lose_their_logins_and_keep_their_data(tmp_p
         (desk.node / "desk/tokens" / name).write_text(content)
     for each in desk.node.glob("desk/gitmesh-done.*"):
         each.unlink()
-    assert desk.purge("o1") == ["provider-refused"]
+    if format_:  # it does not tell the node which inputs are names
+        assert "serves/space" in desk.purge_line("o1")
+    else:
+        assert desk.purge("o1") == ["provider-refused"]
     assert (desk.spaces(), desk.logins()) == (BOTH, {})
-    assert desk.calls() == {f"retire {UNKNOWN_VALUE}", f"remove {UNKNOWN_VALUE}"}
+    verbs = ("retire", "remove", "purge") if format_ else ("retire", "remove")
+    assert desk.calls() == {f"{verb} {UNKNOWN_VALUE}" for verb in verbs}
 
 
-@pytest.mark.parametrize(
-    "read_name",
-    ['name=$(cat "$input"/serves/sp* || true)', 'name=$(cd "$input"/serves && cat space || true)'],
-)
-def test_computed_file_name_prevents_the_purge_of_an_unknown_consumer(tmp_path, read_name):
-    desk = Desk(tmp_path, read_name, "0.6.0")
+def test_purge_is_refused_if_a_computed_file_name_would_have_no_placeholder(tmp_path):
+    desk = Desk(tmp_path, 'name=$(cd "$input"/serves && cat space || true)', "0.6.0")
     desk.remove(MEMOS, NOTES)
     desk.forget_inputs()
     assert desk.purge("o1") == ["provider-refused"]
@@ -181,12 +190,44 @@ def test_computed_file_name_prevents_the_purge_of_an_unknown_consumer(tmp_path, 
 
 
 @FORMATS
-def test_program_in_the_image_purges_only_known_consumers(tmp_path, format_):
-    desk = Desk(tmp_path, 'name=$(cat "$input"/se?ves/space || true)', format_)
+@pytest.mark.parametrize(
+    ("read_name", "removed", "left"),
+    [
+        (BY_IDENTITY, [MEMOS, NOTES], {"app_notes_athens"}),
+        ('name=$(cat "$input"/se?ves/space || true)', [MEMOS], BOTH),
+    ],
+    ids=["by identity", "by served name"],
+)
+def test_program_in_the_image_purges_an_unknown_consumer_with_a_caveat(
+    tmp_path, format_, read_name, removed, left
+):
+    desk = Desk(tmp_path, read_name, format_)
     desk.edit(PROVIDER, "command: [/opt/mesh/provision]", "command: [/usr/bin/provision]")
-    assert desk.deploy() == desk.remove(MEMOS, NOTES) == desk.purge("o1") == []
+    assert desk.deploy() == desk.remove(*removed) == []
     desk.forget_inputs()
-    assert desk.purge("o2") == ["provider-refused"]
+    assert "serves" in desk.purge_line("o1")
+    assert desk.spaces() == left
+
+
+@FORMATS
+@pytest.mark.parametrize("removed", [[MEMOS], [MEMOS, NOTES]], ids=["beside a consumer", "beside an orphan"])
+@pytest.mark.parametrize(
+    "program",
+    [
+        "mesh-repo-template/modules/umami/provision.mjs",
+        "mesh-repo-template/modules/gitea/provision.sh",
+        "catalogue/modules/postfix/provision.sh",
+    ],
+)
+def test_text_of_a_bundled_program_does_not_prevent_the_purge_of_an_old_orphan(
+    tmp_path, format_, removed, program
+):
+    text = (PROJECT / program).read_text()
+    desk = Desk(tmp_path, f"{BY_IDENTITY}\n: <<'UNUSED'\n{text}\nUNUSED", format_)
+    desk.edit(CONTRACT, "fields:", "asks: {domain: {type: string, default: example.org}}\nfields:")
+    assert desk.deploy() == desk.remove(*removed) == []
+    desk.forget_inputs()
+    assert desk.purge("o1") == []
     assert desk.spaces() == {"app_notes_athens"}
 
 
@@ -224,7 +265,10 @@ def test_removed_consumer_does_not_harm_the_one_that_took_its_name(tmp_path, for
     assert {"retire shop", f"remove {UNKNOWN_VALUE}"} <= (calls := desk.calls())
     assert "remove shop" not in calls
     assert set(desk.logins()) == {"heir_athens_a"}
-    assert desk.purge("o2") == ["provider-refused"]
+    if format_:
+        assert "asks/name" in desk.purge_line("o2")
+    else:
+        assert desk.purge("o2") == ["provider-refused"]
     assert desk.spaces() == {"shop"}
     assert desk.purge("o2", "--done") == []
 
@@ -249,7 +293,4 @@ def test_values_that_name_no_resource_do_not_prevent_a_purge(tmp_path, unique, r
 def test_purge_reports_the_served_name(tmp_path):
     desk = Desk(tmp_path)
     desk.remove(MEMOS)
-    desk.run("purge", "o1")
-    desk.world.commit_push()
-    desk.world.deploy()
-    assert any(line.endswith("space: app_memos_athens") for line in desk.world.pull("sparta").new)
+    assert desk.purge_line("o1").endswith("space: app_memos_athens")
