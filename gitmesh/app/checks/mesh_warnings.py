@@ -44,7 +44,6 @@ from gitmesh.core.resolve.routes import (
     request_log_warnings,
     uncovered_name_warnings,
 )
-from gitmesh.core.resolve.service_calls import admitted_environment_warnings
 from gitmesh.core.resolve.undeclared_moves import left_data_warnings, paused_target_warnings
 from gitmesh.repo.git.history import files_at
 from gitmesh.repo.git.log import superseded_files
@@ -78,7 +77,6 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
     found += unused_setting_warnings(checkout, resolution, int(time.time()))
     found += uncovered_name_warnings(resolution.reader)
     found += replica_route_warnings(resolution.reader)
-    found += admitted_environment_warnings(resolution.reader)
     found += resource_name_warnings(resolution.reader, resolution.record, resolution.formats)
     found += untracked_warnings(checkout)
     for name in {each.source_module for each in mesh.assignments.values()}:

@@ -38,7 +38,7 @@ from gitmesh.core.resolve.fixed_secrets import check_fixed_secrets
 from gitmesh.core.resolve.grants import check_addresses, check_grants, check_host_jobs
 from gitmesh.core.resolve.hosted_checks import check_hosted_servers
 from gitmesh.core.resolve.image_checks import check_image_overrides
-from gitmesh.core.resolve.issuers import check_issuer_access, check_issuers
+from gitmesh.core.resolve.issuers import check_admitted_environments, check_issuer_access, check_issuers
 from gitmesh.core.resolve.mass_removal import check_drops
 from gitmesh.core.resolve.move_checks import check_moves, check_returns
 from gitmesh.core.resolve.newer_keys import check_newer_keys
@@ -295,6 +295,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_cycles,
     check_issuers,
     check_issuer_access,
+    check_admitted_environments,
     check_own_clients,
     check_connection_limits,
     check_hosted_servers,

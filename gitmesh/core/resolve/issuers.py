@@ -15,11 +15,13 @@ from gitmesh.core.model.behind_proxy import proxy_ranges
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES, canonical_hostname
 from gitmesh.core.model.http_service import is_service_contract, provision_of
 from gitmesh.core.model.ids import node_of
-from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.isolation import Isolation
+from gitmesh.core.model.mesh import PRODUCTION, Assignment, Mesh
 from gitmesh.core.model.reference import references
 from gitmesh.core.model.refusal import Code, Fix, Refusal, RelatedPlace
 from gitmesh.core.model.route import PODMAN_POOL
 from gitmesh.core.resolve.bindings import Binding
+from gitmesh.core.resolve.choose import share_fix
 from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 from gitmesh.core.resolve.routes import ask_location, route_options
@@ -70,9 +72,7 @@ def check_issuer_access(draft: ResolutionDraft) -> Iterator[Refusal]:
     """Refuse an issuer's allow-list if it excludes the applications that must call the issuer."""
     denied: dict[tuple[str, str], set[str]] = {}
     for client, route, _ in _direct_routes(draft.reader, draft.bindings.values()):
-        for node in draft.mesh.nodes.keys() & {client.consumer.node, *client.consumer.replicas}:
-            is_local = node == _nearest_edge(draft.mesh, route, node)
-            source = PODMAN_POOL if is_local else draft.mesh.nodes[node].address
+        for source in _sources(draft.mesh, route, client.consumer):
             with suppress(UnreadableFieldError, ValueError):  # a node's address may be a host name
                 allowed = route_options(draft.reader, route).get("allow")
                 if allowed and not any(_contains(each, source) for each in allowed):
@@ -84,6 +84,60 @@ def check_issuer_access(draft: ResolutionDraft) -> Iterator[Refusal]:
         message = f"the route would refuse the applications that call it from {', '.join(sorted(sources))}"
         at = ask_location(route, "allow")
         yield Refusal(Code.ROUTE_BAD, f"{id_}.{web}.allow", message, at, answers=(fix,))
+
+
+def check_admitted_environments(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse each service that a private route of another environment cannot distinguish from a caller."""
+    mesh = draft.mesh
+    for call, route, _ in _issuer_routes(draft.reader, draft.bindings.values()):
+        if mesh.isolation is not Isolation.ENFORCE or call.contract.name == "oidc":
+            continue
+        service, sources, allowed = route.consumer, _sources(mesh, route, call.consumer), list[str]()
+        with suppress(UnreadableFieldError, ValueError):  # a node's address may be a host name
+            allowed = route_options(draft.reader, route).get("allow", [])
+            # A range that is wider than a caller needs is the operator's own choice.
+            sources -= {
+                s for s in sources for each in allowed if _contains(each, s) and not _contains(s, each)
+            }
+        for each in draft.demand.assignments if allowed else ():
+            if sources & _sources(mesh, route, each) and _is_outsider(mesh, each, service):
+                yield Refusal(
+                    Code.ENVIRONMENT_CROSSED,
+                    each.id,
+                    f"this service is in `{each.environment}`, but could reach the private route of "
+                    f"{service.id}, because the edge cannot distinguish it from {call.consumer.id}",
+                    each.at,
+                    related=(RelatedPlace(ask_location(route, "allow"), "must admit the caller's address"),),
+                    answers=(
+                        Fix("move it away from the callers' nodes; all nodes with an edge count as one"),
+                        Fix("stop it", f"gitmesh stop {each.id}"),
+                        share_fix(service),
+                        Fix(f"remove the replicas of {service.id}, and the callers' addresses from `allow`"),
+                    ),
+                )
+
+
+def _is_outsider(mesh: Mesh, neighbour: Assignment, service: Assignment) -> bool:
+    """Return whether `neighbour` is a running application that must not reach `service`.
+
+    Production has services beside every edge. Servers with a built-in adapter run no application's code.
+    """
+    provisioners = (each.provisioner for each in mesh.modules[neighbour.module].provides.values())
+    return not (
+        neighbour.environment == PRODUCTION
+        or service.serves(neighbour.environment)
+        or neighbour.shared
+        or neighbour.stopped
+        or any(each and each.adapter != "exec" for each in provisioners)
+    )
+
+
+def _sources(mesh: Mesh, route: Binding, client: Assignment) -> set[str]:
+    """Return the addresses from which the route's edge sees the copies of `client` connect."""
+    return {
+        PODMAN_POOL if node == _nearest_edge(mesh, route, node) else mesh.nodes[node].address
+        for node in mesh.nodes.keys() & {client.node, *client.replicas}
+    }
 
 
 def _contains(outer: str, inner: str) -> bool:

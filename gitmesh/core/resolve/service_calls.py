@@ -15,11 +15,9 @@ from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
 from gitmesh.core.model.preview import preview_name, preview_number
 from gitmesh.core.model.refusal import Code, Fix, Refusal, RelatedPlace
 from gitmesh.core.model.route import written_ask
-from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.candidates import candidates_among
 from gitmesh.core.resolve.choose import Choice, ImplicitProviderChange, choose_provider
-from gitmesh.core.resolve.fields import FieldReader
 from gitmesh.core.resolve.replica_checks import ReplicaObstacle, unsafe_refusal
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
@@ -116,24 +114,3 @@ def _route_obstacles(draft: ResolutionDraft, call: Binding) -> Iterator[ReplicaO
     if contract_fields_read(draft.mesh.modules[caller.module], name, call.contract) - {"url"}:
         cause = f"{caller.id} reads its host or port, but its route needs HTTPS"
         yield ReplicaObstacle(at, cause, f"read only `${{{name}:url}}` in `{caller.source_module}`")
-
-
-def admitted_environment_warnings(reader: FieldReader) -> Iterator[Refusal]:
-    """Warn if the allow-list that admits a replicated service's caller also admits another environment."""
-    mesh = reader.mesh
-    for call in service_calls(mesh, reader.bindings):
-        service, caller = mesh.assignments[call.by], call.consumer
-        _, route = http_port(mesh.modules[service.module])
-        if not (service.replicas and route and written_ask(mesh.contracts["route"], service, route, "allow")):
-            continue
-        nodes = {caller.node, *caller.replicas}
-        neighbours = (each for each in mesh.assignments.values() if nodes & {each.node, *each.replicas})
-        if foreign := sorted(each.id for each in neighbours if not service.serves(each.environment)):
-            yield Refusal(
-                Code.ENVIRONMENT_CROSSED,
-                f"{caller.id}.{call.requirement.name}",
-                f"{first_and_more(foreign)} can also reach the route of {service.id}, because its allow-list "
-                f"admits every container on the nodes of {caller.id}",
-                caller.at,
-                answers=(Fix("run each environment on its own nodes, or have the service check a token"),),
-            )

@@ -1,14 +1,17 @@
 """One service requires another through the contract `http-service`."""
 
+import re
+
 import pytest
 
+from gitmesh.catalogue.bundled import release_files
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.isolation import Destination
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.revision import copy_digest
+from gitmesh.core.model.route import PODMAN_POOL
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.risks import RiskKind
-from gitmesh.core.resolve.service_calls import admitted_environment_warnings
 from tests.core.called_services import (
     API,
     API_MODULE,
@@ -177,10 +180,65 @@ def test_replicated_service_is_called_through_its_route_at_the_edge():
     assert kinds - {RiskKind.REPLICA_ADDED} == {RiskKind.CALLS_ROUTED}
 
 
-@pytest.mark.parametrize(("node", "warnings"), [("athens", 1), ("sparta", 0)])
-def test_allow_list_that_admits_staging_with_a_caller_gets_a_warning(node, warnings):
-    resolution = resolved(replicated(**{"web.allow": ["10.89.0.0/16"]}) | staging("blog", node))
-    assert len([*admitted_environment_warnings(resolution.reader)]) == warnings
+def private(*allow, **settings):
+    return {API: replicated(**{"web.allow": list(allow)})[API] | settings}
+
+
+AT_EDGE = private(PODMAN_POOL)
+REMOTE = private("10.7.0.13/32") | {FRONT: None, "assignments/delphi/front.yaml": {}}
+CADDY = "assignments/athens/caddy.yaml"
+POSTGRES = {
+    path: re.sub(r"(?m)^(    image: [^@\s]+)$", rf"\1@sha256:{'0' * 64}", blob.decode())
+    for path, blob in release_files().items()
+    if path.startswith("modules/postgres/")
+}
+
+
+@pytest.mark.parametrize(
+    ("changes", "neighbour"),
+    [
+        (AT_EDGE | staging("blog"), "athens/blog-staging"),
+        (REMOTE | staging("blog", "delphi"), "delphi/blog-staging"),
+        (REMOTE | staging("blog", "sparta", replicas=["delphi"]), "sparta/blog-staging"),
+        (AT_EDGE | staging("blog", stopped=True) | preview("blog", 7), "athens/blog-staging-pr-7"),
+        (
+            private(PODMAN_POOL, "10.7.0.12") | {FRONT: {"replicas": ["sparta"]}} | staging("blog", "sparta"),
+            "sparta/blog-staging",
+        ),
+        (
+            AT_EDGE | {CADDY: FILES[CADDY] | {"replicas": ["delphi"]}} | staging("blog", "delphi"),
+            "delphi/blog-staging",
+        ),
+    ],
+    ids=["edge", "other node", "its replica", "preview", "caller's replica", "second edge"],
+)
+def test_staging_is_refused_where_a_private_route_must_admit_a_caller(changes, neighbour):
+    (refusal,) = resolved(changes, refused=[Code.ENVIRONMENT_CROSSED]).refusals
+    assert refusal.at.file == f"assignments/{neighbour}.yaml"
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        AT_EDGE | staging("blog", "sparta"),
+        REMOTE | staging("blog"),
+        AT_EDGE | staging("blog", stopped=True),
+        AT_EDGE | staging("blog", shared=True),
+        AT_EDGE | POSTGRES | staging("postgres"),
+        private(PODMAN_POOL, shared=True) | staging("blog"),
+        private("192.0.2.0/24", replicas=[]) | staging("blog"),
+        private("10.0.0.0/8") | staging("blog"),
+        replicated() | staging("blog"),
+        AT_EDGE | staging("blog") | {"mesh.yaml": FILES["mesh.yaml"].replace("enforce", "report")},
+        staging("front") | staging("api", "sparta", **AT_EDGE[API]),
+    ],
+    ids=[
+        *("other node", "edge without a caller", "stopped", "shared neighbour", "database", "shared API"),
+        *("no replicas", "wide range", "public", "not enforced", "production beside staging's caller"),
+    ],
+)
+def test_private_route_accepts_other_neighbours(changes):
+    resolved(changes)
 
 
 @pytest.mark.parametrize(
