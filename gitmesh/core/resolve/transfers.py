@@ -58,13 +58,12 @@ def decide_transfers(mesh: Mesh, stored: Record, before: Record, after: Record) 
     if not can_read(after.formats or FIRST_RELEASE, V0_3):
         return TransferDecisions(after)
     planner = _TransferPlanner(mesh, stored, before, after)
-    old_ids = {entry.as_: id_ for id_, entry in stored.assignments.items()}
     changes: dict[str, list[VersionChange]] = {}
     for change in version_changes(mesh, before, after, {}):
         if change.manual:
             changes.setdefault(change.assignment.id, []).append(change)
     for id_, entry in after.assignments.items():
-        assignment, old_id = mesh.assignments[id_], old_ids.get(entry.as_, "")
+        assignment, old_id = mesh.assignments[id_], planner.old_ids.get(entry.as_, "")
         if pending := before.transfers_of(entry.as_):
             planner.continue_transfer(assignment, old_id, pending[-1])
         elif request := pending_restore(before, assignment):
@@ -72,7 +71,7 @@ def decide_transfers(mesh: Mesh, stored: Record, before: Record, after: Record) 
         elif old_id and (entry.moving or entry.data_at or id_ in changes):
             planner.start_move(assignment, old_id, stored.of(old_id), changes.get(id_, ()))
     if can_read(after.formats or FIRST_RELEASE, V0_4):
-        for writers in _dependent_moves(after, old_ids):
+        for writers in _dependent_moves(after, planner.old_ids):
             planner.group_moves(writers)
     return planner.finish()
 
@@ -96,6 +95,7 @@ class _TransferPlanner:
         self.mesh, self.stored, self.before, self.after = mesh, stored, before, after
         self.entries, self.transfers = dict(after.assignments), dict(before.transfers)
         self.restored, self.number = dict(before.restored), before.next_transfer
+        self.old_ids = {entry.as_: id_ for id_, entry in stored.assignments.items()}
         self.converted: set[str] = set()
         self.refusals: list[Refusal] = []
 
@@ -327,8 +327,7 @@ class _TransferPlanner:
         holds, followers = spec.holds, set()
         relaying: tuple[str, ...] = ()
         if spec.writer not in ("", spec.assignment) and spec.assignment in self.entries:
-            consumers = (id_ for id_ in self.entries if self._awaits_move(id_, spec.assignment))
-            holds = tuple(sorted(self._copies_of({*consumers} - {spec.assignment})))
+            holds = tuple(sorted(each for id_ in self.entries for each in self._held_copies(id_, spec)))
             followers = {*holds, *self._copies_of(self.entries[spec.assignment].providers.values())}
             relaying = self.before.of(spec.assignment).forwarded_by or ()
             if holds:
@@ -340,16 +339,24 @@ class _TransferPlanner:
         nodes = {name: each for name in names if (each := self._participant(name))}
         return replace(spec, holds=holds, nodes=nodes, replicas=replicas)
 
-    def _awaits_move(self, id_: str, provider: str) -> bool:
-        """Return whether a consumer must stay as it is. A caller that moves too would be down meanwhile."""
-        entry = self.entries[id_]
-        names = [name for name, each in entry.providers.items() if each == provider]
-        if not (names and (entry.moving or entry.data_at or entry.transferring)):
-            return bool(names)
-        requires = self.mesh.modules[module_of(id_)].requires
-        return not all(
+    def _held_copies(self, id_: str, spec: Transfer) -> Collection[str]:
+        """Return a consumer's copies that must stay as they are. A caller is never kept from starting."""
+        entry, provider = self.entries[id_], spec.assignment
+        names = [name for name, each in entry.providers.items() if each == provider != id_]
+        if not names:
+            return ()
+        requires, copies = self.mesh.modules[module_of(id_)].requires, self._copies_of([id_])
+        group = (each.spec.assignment for key, each in self.transfers.items() if key in spec.group)
+        if id_ in group or not all(
             each in requires and is_service_contract(self.mesh, requires[each].contract) for each in names
-        )
+        ):
+            return copies
+        if entry.moving or entry.data_at or entry.transferring:
+            return ()
+        # The record soon has the new ID of a caller that moved, so later commits keep the first decision.
+        is_decided = spec.id in self.before.transfers and provider in self.before.of(id_).providers.values()
+        running = spec.holds if is_decided else possible_copies(self.stored, self.old_ids.get(entry.as_, ""))
+        return copies if id_ in running else copies.intersection(running)
 
     def _copies_of(self, ids: Collection[str]) -> set[str]:
         return {each for id_ in ids for each in copy_ids(self.mesh.assignments[id_])}
