@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
-from gitmesh.core.model.ids import module_of, renamed_id
+from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.isolation import ServiceTarget, parse_target
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.plan.risks import PlanRisk, RiskKind
+from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.connections import extra_destinations
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.service_calls import service_calls
@@ -17,18 +18,18 @@ def caller_risks(
     old: Resolution, new: Resolution, moved: Mapping[str, str], renamed: Mapping[str, str]
 ) -> Iterator[PlanRisk]:
     """Yield the risks. `moved` maps old assignment IDs to new ones, and `renamed` old nodes."""
-    yield from _new_call_risks(old, new, moved)
-    yield from _changed_address_risks(old, new, moved, renamed)
+    earlier = {
+        (moved.get(each.consumer.id, each.consumer.id), moved.get(each.by, each.by)): each
+        for each in service_calls(old.mesh, old.bindings)
+    }
+    yield from _new_call_risks(earlier, new)
+    yield from _changed_address_risks(old, new, earlier, renamed)
     for service, callers in _callers_of_lost_addresses(old, new, moved, renamed).items():
         yield PlanRisk(RiskKind.ADDRESS_GONE, service, others=tuple(sorted(callers)))
 
 
-def _new_call_risks(old: Resolution, new: Resolution, moved: Mapping[str, str]) -> Iterator[PlanRisk]:
+def _new_call_risks(known: Collection[tuple[str, str]], new: Resolution) -> Iterator[PlanRisk]:
     """Yield each new call. Like `connects`, it bypasses the sign-in and allow-list of the service's route."""
-    known = {
-        (moved.get(each.consumer.id, each.consumer.id), moved.get(each.by, each.by))
-        for each in service_calls(old.mesh, old.bindings)
-    }
     for call in service_calls(new.mesh, new.bindings):
         caller, service = call.consumer, new.mesh.assignments[call.by]
         is_between_previews = caller.disposable and service.disposable
@@ -39,24 +40,24 @@ def _new_call_risks(old: Resolution, new: Resolution, moved: Mapping[str, str]) 
 
 
 def _changed_address_risks(
-    old: Resolution, new: Resolution, moved: Mapping[str, str], renamed: Mapping[str, str]
+    old: Resolution, new: Resolution, earlier: Mapping[tuple[str, str], Binding], renamed: Mapping[str, str]
 ) -> Iterator[PlanRisk]:
     """Yield the services whose calls fail until both sides have restarted, or that will need HTTPS."""
     callers: dict[tuple[RiskKind, str], set[str]] = {}
-    old_ids = {id_: was for was, id_ in moved.items()}
     for call in service_calls(new.mesh, new.bindings):
-        caller = call.consumer.id
-        was = old.mesh.assignments.get(old_ids.get(call.by, call.by))
-        if was is None or call.consumer.stopped or old_ids.get(caller, caller) not in old.mesh.assignments:
+        was = earlier.get((call.consumer.id, call.by))
+        if was is None or call.consumer.stopped:
             continue
-        if new.mesh.assignments[call.by].replicas:
-            if not was.replicas:
-                callers.setdefault((RiskKind.CALLS_ROUTED, call.by), set()).add(caller)
-        elif (
-            renamed_id(was.id, renamed) != call.by
-            or old.record.of(was.id).ports != new.record.of(call.by).ports
-        ):
-            callers.setdefault((RiskKind.PROVIDER_INTERRUPTED, call.by), set()).add(caller)
+        before, after = (
+            str(side.reader.field(each.consumer.id, each.requirement.name, "url"))
+            for side, each in ((old, was), (new, call))
+        )
+        node = node_of(was.by)
+        is_same = after in (before, before.replace(f"//{node}.", f"//{renamed.get(node, node)}."))
+        was_routed, is_routed = old.mesh.assignments[was.by].replicas, new.mesh.assignments[call.by].replicas
+        if not is_same and (is_routed or not was_routed):  # the route outlasts the last replica
+            kind = RiskKind.CALLS_ROUTED if is_routed and not was_routed else RiskKind.PROVIDER_INTERRUPTED
+            callers.setdefault((kind, call.by), set()).add(call.consumer.id)
     for (kind, service), ids in callers.items():
         yield PlanRisk(kind, service, first_and_more(sorted(ids), 6))
 
