@@ -158,11 +158,16 @@ def _opened_files(old: ServiceSide, new: ServiceSide) -> Iterator[str]:
     A new secret counts only in a file that had none, since all secret files of some images are that open.
     """
     files = [(path, each) for run in old.spec.runs for path, each in run.files.items()]
-    exposed = secrets_in(hole for _, each in files if int(each.mode, 8) & 0o044 for hole in file_holes(each))
-    earlier, closed = dict(files), old.secret_ids - exposed
-    for path, file in (e for run in new.spec.runs for e in run.files.items() if int(e[1].mode, 8) & 0o044):
-        was, gained = earlier.get(path), secrets_in(file_holes(file)) - exposed
-        is_stated = was and was.secret and was.mode != file.mode  # as a wider mode
+    exposed = old.stable_names(
+        secrets_in(hole for _, each in files if int(each.mode, 8) & 0o044 for hole in file_holes(each))
+    )
+    earlier, closed = dict(files), old.stable_names(old.secret_ids) - exposed
+    added = [new.runs[name] for name in new.runs.keys() - dict(predecessors(old.runs, new.runs)).keys()]
+    for run, path, file in (
+        (each, *e) for each in new.spec.runs for e in each.files.items() if int(e[1].mode, 8) & 0o044
+    ):
+        was, gained = earlier.get(path), new.stable_names(secrets_in(file_holes(file))) - exposed
+        is_stated = was and was.secret and was.mode != file.mode and run not in added  # as a wider mode
         if not is_stated and (gained & closed or (gained and was and not was.secret)):
             yield path
 

@@ -408,7 +408,7 @@ _RUN: Table = {
     },
     "plain": {
         **_keys("workdir after tmpfs tty shm within"),
-        "groups": _risk(_SECURITY, _added, "its user will have access to more files", detail=_ONCE),
+        "groups": _judged(_SECURITY),
         "stop": _keys("signal within drain"),
         "reload": _keys("signal command only"),
         "limits": {**_keys("memory cpus", _judged(_AVAILABILITY)), "nofile": ROUTINE},

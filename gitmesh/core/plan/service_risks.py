@@ -149,17 +149,26 @@ def _edited_host_jobs(id_: str, old: AssignmentSpec, new: AssignmentSpec) -> Ite
 def _lost_restrictions(id_: str, old: ServiceSide, new: ServiceSide) -> Iterator[PlanRisk]:
     inheriting = {name for name, job in new.spec.jobs.items() if _inherits_restrictions(job, new.spec)}
     earlier = dict(predecessors(old.runs, new.runs))
-    for name in earlier.keys() & {*new.spec.containers, *(new.spec.jobs.keys() - inheriting)}:
-        before, after = earlier[name], new.runs[name]
-        if _user_rank(after) > _user_rank(before):
-            yield PlanRisk(RiskKind.ROOT_USER, id_, name)
-        kept_before, kept = (each.plain.get("keep-capabilities") for each in (before, after))
-        if kept_before is None:
-            continue
-        if kept is None:
-            yield PlanRisk(RiskKind.DEFAULT_CAPABILITIES, id_, name)
-        else:
-            yield from (PlanRisk(RiskKind.CAPABILITIES, id_, each) for each in {*kept} - {*kept_before})
+    for name in {*new.spec.containers, *(new.spec.jobs.keys() - inheriting)}:
+        after = new.runs[name]
+        # A new one may do whatever an existing container with its image does.
+        alike = (e for e in old.spec.containers.values() if repository(e.image) == repository(after.image))
+        compared = [earlier[name]] if name in earlier else alike
+        yield from min(([*_run_risks(id_, name, each, after)] for each in compared), key=len, default=())
+
+
+def _run_risks(id_: str, name: str, before: ContainerSpec, after: ContainerSpec) -> Iterator[PlanRisk]:
+    if _user_rank(after) > _user_rank(before):
+        yield PlanRisk(RiskKind.ROOT_USER, id_, name)
+    if {*after.plain.get("groups", ())} - {*before.plain.get("groups", ())}:
+        yield PlanRisk(
+            RiskKind.SECURITY_SAFEGUARD, id_, "groups", reason="its user will have access to more files"
+        )
+    kept_before, kept = (each.plain.get("keep-capabilities") for each in (before, after))
+    if kept_before is not None and kept is None:
+        yield PlanRisk(RiskKind.DEFAULT_CAPABILITIES, id_, name)
+    elif kept_before is not None:
+        yield from (PlanRisk(RiskKind.CAPABILITIES, id_, each) for each in {*(kept or ())} - {*kept_before})
 
 
 def _inherits_restrictions(job: JobSpec, spec: AssignmentSpec) -> bool:
@@ -206,7 +215,9 @@ def _image_risks(id_: str, old: ServiceSide, new: ServiceSide) -> Iterator[PlanR
         }
         for side in (old, new)
     )
-    existing = old.secret_ids.union(old.spec.directories, *before.values())
+    existing = old.stable_names(old.secret_ids).union(
+        (each.location for each in old.spec.directories.values()), *before.values()
+    )
     for image, items in after.items():
         gained = existing & (items - before.get(image, set()))
         if image not in before and (gained or before.keys() - after.keys()):
@@ -217,13 +228,13 @@ def _image_risks(id_: str, old: ServiceSide, new: ServiceSide) -> Iterator[PlanR
 
 
 def _reads(side: ServiceSide, run: ContainerSpec) -> set[str]:
-    """Return the IDs of the run's secrets, the names of its directories, and the locations of its volumes."""
+    """Return the stable names of the run's secrets, and the locations of its directories and volumes."""
     return (
-        secrets_in(container_holes(run))
+        side.stable_names(secrets_in(container_holes(run)))
         | {each.location for each in run.mounts.values() if each.kind == "volume"}
         | {
-            name
-            for name, directory in side.spec.directories.items()
+            directory.location
+            for directory in side.spec.directories.values()
             if any(is_at_or_below(each.location, directory.location) for each in run.mounts.values())
         }
     )

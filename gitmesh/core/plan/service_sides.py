@@ -43,6 +43,10 @@ class ServiceSide(Struct, frozen=True):
         read = secrets_in(hole for run in self.spec.runs for hole in container_holes(run))
         return read | {each.id for each in self.secrets.values()}
 
+    def stable_names(self, secrets: Iterable[str]) -> set[str]:
+        """Return the names that the `secrets` keep across moves and renames."""
+        return set(map(self.record.known_as, secrets))
+
     def public_values(self) -> set[tuple[str, str]]:
         """Return (name, text) for each value that the module declares public."""
         module = self.reader.mesh.modules[self.assignment.module]
