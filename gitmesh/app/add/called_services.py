@@ -14,17 +14,17 @@ from gitmesh.core.model.wording import first_and_more
 
 
 def with_called_services(
-    mesh: Mesh, options: ImageOptions, environment: str | None, written: Collection[str] = ()
+    mesh: Mesh, options: ImageOptions, environment: str, written: Collection[str] = ()
 ) -> ImageOptions:
     """Return the options with `api` for a staging caller's `api-staging`, so that all environments fit.
 
-    `environment` is the caller's, or None for a new instance. Its module already calls the `written` names,
-    whose services may have been renamed since. Raises UsageError.
+    `environment` is the caller's. Its module already calls the `written` names, whose services may have been
+    renamed since. Raises UsageError.
     """
     names = {each: each for each in written}
     for each in mesh.assignments.values() if options.services else ():
         if each.module in mesh.modules and not each.disposable and provision_of(mesh, each, HTTP_SERVICE):
-            is_alike = each.environment != PRODUCTION and environment in (None, each.environment)
+            is_alike = each.environment == environment != PRODUCTION
             general = each.module.removesuffix(f"-{each.environment}") if is_alike else each.module
             names |= {general: general, each.module: general}
     for typed in options.services:

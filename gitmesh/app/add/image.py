@@ -182,6 +182,7 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
             container=next(e for e in owners if repository(module.containers[e].image) == repository(image)),
             service=self.name,
             node=self.node,
+            environment=self.environment,
         )
         revision = existing.revise(self.request.options, seen)
         self.listener.show_notes(revision.notes)

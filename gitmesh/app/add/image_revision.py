@@ -61,12 +61,16 @@ class ExistingModule(Struct, frozen=True, kw_only=True):
     service: str
     node: str | None
     """Only `service` may change, and only on this node if there is one."""
+    environment: str
+    """Where `service` will run if it is new."""
 
     def revise(self, options: ImageOptions, seen: RemoteImage | None) -> ModuleRevision:
         """Return the change that the options need. `seen` is None before the build. Raises UsageError."""
         path, written = self._definition()
         current = written_settings(written, self.container)
-        environment = next((each.environment for each in self.checkout.assignments_of(self.service)), None)
+        environment = next(
+            (each.environment for each in self.checkout.assignments_of(self.service)), self.environment
+        )
         options = with_called_services(self.checkout.mesh, options, environment, current.services)
         wanted = revise_settings(current, options, seen or RemoteImage(digest=""))
         if seen and (undecided := undecided_volumes(wanted, seen)):

@@ -20,7 +20,7 @@ from gitmesh.app.images.updates import ImageLookups, updated_definitions
 from gitmesh.app.release.request import ReleaseRequest
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.image_versions import UNPUSHED_DIGEST
-from gitmesh.core.model.mesh import Assignment
+from gitmesh.core.model.mesh import PRODUCTION, Assignment
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.images.registry import RemoteImage
@@ -70,6 +70,7 @@ class ReleaseOptions(Struct, frozen=True):
             container=container,
             service=request.service.name,
             node=request.service.node,
+            environment=request.service.wishes.environment or PRODUCTION,
         )
         revision = module.revise(request.image_options, seen)
         if seen:

@@ -183,6 +183,12 @@ def test_one_option_connects_an_application_to_a_private_service_in_each_environ
         add(mesh, SHOP, "--name", "kiosk", "--with", mistake, *ON_ATHENS, code=code)
     assert_unchanged(mesh, "Add shop-staging@athens")
 
+    # `web-staging` means `web`, which the module already calls, only in staging.
+    instance = (SHOP, "--name", "shop", "--with", "service/web-staging", *ON_ATHENS, "--instance")
+    add(mesh, *instance, "shop-eu", "--environment", "production", code=2)
+    add(mesh, *instance, "shop-beta", "--environment", "staging")
+    add(mesh, *instance, "shop-beta")
+
 
 def test_mapped_secret_goes_into_the_env_file_and_a_mistaken_mapping_writes_nothing(mesh, registry):
     registry.push("example/storefront:1.4", **WEB)
