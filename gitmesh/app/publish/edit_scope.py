@@ -143,6 +143,10 @@ def affected_services(clone: OperatorClone, paths: Collection[str], base: str = 
     # The name of a service also selects its replicas, including those that the commit removes.
     sides = (*change.base.mesh.assignments.values(), *change.head.mesh.assignments.values())
     replicated = {each.module for each in sides if each.replicas}
+    # Without a provision of its own, such a service is only called, and its route takes the calls.
+    serving = (assignments[id_] for id_ in change.plan.only_serving & assignments.keys())
+    modules = {**change.base.mesh.modules, **change.head.mesh.modules}
+    concerned -= {each.id for each in serving if each.replicas and not modules[each.module].provides}
     affected = (id_ for id_ in concerned if id_ in awaited or module_of(id_) in replicated)
     names = sorted({module_of(id_) if module_of(id_) in replicated else id_ for id_ in affected})
     return EditScope(names, change.plan.only_serving)
