@@ -65,6 +65,7 @@ class Rollback(Struct, frozen=True, kw_only=True):
     """The consequences that the operator must confirm."""
     is_serving_previous: bool
     """Whether the node kept or restored a version from before the change that is undone."""
+    follows_rollback: bool
 
 
 def plan_rollback(
@@ -125,6 +126,7 @@ def plan_rollback(
         others=others,
         cautions=cautions,
         is_serving_previous=service.id in on_previous,
+        follows_rollback=target.follows_rollback,
     )
 
 

@@ -69,6 +69,8 @@ class RollbackTarget(Struct, frozen=True):
     """The deployment that `history` lists for the version, unless the operator has named a commit."""
     is_repeated: bool = False
     """Whether the service is already rolled back to this version."""
+    follows_rollback: bool = False
+    """Whether the configuration that is undone came from a rollback itself."""
 
 
 class _DeployedConfig(Struct, frozen=True):
@@ -215,6 +217,7 @@ def previous_target(checkout: Checkout, service: Assignment, status: MeshStatus 
         has_served=previous.has_served,
         unconfirmed=[each.commits[-1] for each in search.unconfirmed],
         introduced_by=search.introduction(previous),
+        follows_rollback=search.is_rollback,
     )
 
 

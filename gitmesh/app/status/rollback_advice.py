@@ -58,4 +58,5 @@ def _instead_of_rollback(main: Checkout, lead: str, status: MeshStatus) -> list[
         return [Hint(error.command, remark=error.change.purpose) if error.command else history]
     except (RefusedError, UnresolvedCommitError):
         return [history]
-    return None if main.differing(planned.edit.changes) else [history]
+    # If a rollback has not helped, the cause is elsewhere, and further ones could undo each other.
+    return None if main.differing(planned.edit.changes) and not planned.follows_rollback else [history]
