@@ -8,6 +8,7 @@ environment variable or a disk (C10).
 from __future__ import annotations
 
 import json
+import os
 import stat
 import subprocess
 import time
@@ -140,13 +141,15 @@ class Exec:
     def purge(self, backend: Backend, consumer: Consumer) -> None:
         """Remove the consumer, then run the program's `purge` verb."""
         self.remove(backend, consumer)
-        self._call_program(backend, "purge", _consumer_inputs(backend, consumer, None))
+        self._call_program(backend, "purge", _consumer_inputs(backend, consumer, None), consumer.unreadable)
 
     def apply(self, backend: Backend, value: Secret) -> None:
         """Run the program's `apply` verb to change the administrator's secret to `value`."""
         self._call_program(backend, "apply", _admin_inputs(backend, value, backend.admin or Secret("")))
 
-    def _call_program(self, backend: Backend, verb: str, inputs: _Inputs) -> Answers:
+    def _call_program(
+        self, backend: Backend, verb: str, inputs: _Inputs, unreadable: Mapping[str, str] | None = None
+    ) -> Answers:
         """Run the module's provisioner program with `verb` in its container, and return its answers."""
         container, command = backend.options.get("in"), backend.options.get("command")
         if backend.enter is None:
@@ -155,7 +158,7 @@ class Exec:
             raise RejectedError("the adapter exec needs `in:` (a container) and `command:`")
         try:
             with backend.enter(container) as inside:
-                call = _Call(inside, backend.reads_as, self._limit, self._once)
+                call = _Call(inside, backend.reads_as, self._limit, self._once, unreadable or {})
                 return call.run([*map(str, command), verb], inputs)
         except NotRunningError as error:
             raise BackendDownError(str(error)) from None
@@ -170,6 +173,8 @@ class _Call(Struct, frozen=True):
     owner: tuple[int, int]
     limit: float
     once: bool
+    unreadable: Mapping[str, str]
+    """The inputs whose reading fails the call, and the errors. Their access times show it."""
 
     def run(self, command: list[str], inputs: _Inputs) -> Answers:
         """Write `inputs` to files, run `command` on them and return its answers.
@@ -197,7 +202,13 @@ class _Call(Struct, frozen=True):
                 content = value.reveal() if isinstance(value, Secret) else value.encode()
                 root.write(f"{folder}/{name}", content, 0o600, self.owner)
             secrets = tuple(each for each in inputs.values() if isinstance(each, Secret))
+            for name in self.unreadable:
+                with root.reader(f"{folder}/{name}") as file:
+                    os.utime(file.fileno(), (0, time.time()))
             self._run_process([*command, folder], secrets, limit)
+            for name, error in self.unreadable.items():
+                if (found := root.stat(f"{folder}/{name}")) is None or found.st_atime:
+                    raise RejectedError(error)
             if self.once:
                 root.write(done, b"")
             return _read_answers(root, folder)

@@ -50,7 +50,7 @@ def with_stored_inputs(
 
     Also returns the inputs that the program may read, but that are unknown or a current consumer's. They get
     a placeholder, because a program could take a missing file for an empty name, which may address every
-    consumer's data. Raises `RejectedError` for a `purge` that certainly reads such a name, or a missing file.
+    consumer's data. Raises `RejectedError` for a `purge` that would read a missing file.
     """
     stored, mentioned = accepted.get(consumer.as_, ProgramInputs()), _mentioned_inputs(spec, provision)
     known = _input_files(stored)
@@ -73,25 +73,27 @@ def with_stored_inputs(
     doubtful = sorted(name for name in taken | (inputs.keys() - known) if name.startswith(mentioned))
     names = provision.inputs or {}
     unsafe = [name for name in doubtful if name in mentioned and (names.get(name) or name.endswith("/"))]
-    if purge and unsafe:
-        raise RejectedError(
-            f"the provisioner program reads {', '.join(unsafe)}, "
-            + (
-                "which a current consumer now has; its data stays if you withdraw the request with "
-                "`gitmesh purge ID --done`"
-                if taken.issuperset(unsafe)
-                else "which this node does not know; withdraw the request with `gitmesh purge ID --done`, "
-                "deploy the consumer again, then remove and purge it"
-            )
-            + ("" if provision.inputs else "; or raise the mesh's format to 0.7.0")
-        )
+    errors = {name: _describe_unusable(name, is_taken=name in taken) for name in unsafe}
+    if purge and (folders := [name for name in unsafe if not _is_file(name)]):
+        raise RejectedError(f"{errors[folders[0]]}; or raise the mesh's format to 0.7.0")
     return replace(
         consumer,
         asks=stored.asks,
         serves=plain_fields(stored.serves),
         unknown=tuple(name for name in inputs if name not in known and _is_file(name)),
         taken=tuple(taken),
+        unreadable=errors,
     ), doubtful
+
+
+def _describe_unusable(name: str, *, is_taken: bool) -> str:
+    return f"the provisioner program reads {name}, " + (
+        "which a current consumer now has; its data stays if you withdraw the request with "
+        "`gitmesh purge ID --done`"
+        if is_taken
+        else "which this node does not know; withdraw the request with `gitmesh purge ID --done`, "
+        "deploy the consumer again, then remove and purge it"
+    )
 
 
 def _is_file(mention: str) -> bool:

@@ -134,6 +134,15 @@ def test_program_that_reads_only_the_identity_purges_an_unknown_consumer(tmp_pat
     assert desk.spaces() == {"app_notes_athens"}
 
 
+def test_program_that_reads_the_name_only_to_provision_purges_an_unknown_consumer(tmp_path):
+    """Releases before 0.7.0 passed no name to a purge, so a correct program had to work like this."""
+    desk = Desk(tmp_path, f'{BY_IDENTITY}; [ "$verb" != ensure ] || name=$(cat "$input/serves/space")')
+    desk.remove(MEMOS)
+    desk.forget_inputs()
+    assert desk.purge("o1") == []
+    assert desk.spaces() == {"app_notes_athens"}
+
+
 def test_purge_uses_the_name_that_the_program_last_accepted(tmp_path):
     desk = Desk(tmp_path)
     desk.edit(PROVIDER, "app_${consumer:as}", "new_${consumer:as}")
@@ -177,8 +186,7 @@ def test_orphans_of_an_older_release_lose_their_logins_and_keep_their_data(tmp_p
     else:
         assert desk.purge("o1") == ["provider-refused"]
     assert (desk.spaces(), desk.logins()) == (BOTH, {})
-    verbs = ("retire", "remove", "purge") if format_ else ("retire", "remove")
-    assert desk.calls() == {f"{verb} {UNKNOWN_VALUE}" for verb in verbs}
+    assert desk.calls() == {f"{verb} {UNKNOWN_VALUE}" for verb in ("retire", "remove", "purge")}
 
 
 def test_purge_is_refused_if_a_computed_file_name_would_have_no_placeholder(tmp_path):
