@@ -87,29 +87,27 @@ def check_issuer_access(draft: ResolutionDraft) -> Iterator[Refusal]:
 
 
 def check_admitted_environments(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse each service that a private route of another environment cannot distinguish from a caller."""
+    """Refuse each service that the private route of another environment's called service would admit."""
     mesh = draft.mesh
     for call, route, _ in _issuer_routes(draft.reader, draft.bindings.values()):
         if mesh.isolation is not Isolation.ENFORCE or call.contract.name == "oidc":
             continue
-        service, sources, allowed = route.consumer, _sources(mesh, route, call.consumer), list[str]()
-        with suppress(UnreadableFieldError, ValueError):  # a node's address may be a host name
+        service, needed, allowed = route.consumer, _sources(mesh, route, call.consumer), list[str]()
+        with suppress(UnreadableFieldError):
             allowed = route_options(draft.reader, route).get("allow", [])
-            # A range that is wider than a caller needs is the operator's own choice.
-            sources -= {
-                s for s in sources for each in allowed if _contains(each, s) and not _contains(s, each)
-            }
         for each in draft.demand.assignments if allowed else ():
-            if sources & _sources(mesh, route, each) and _is_outsider(mesh, each, service):
+            sources = _sources(mesh, route, each) if _is_outsider(mesh, each, service) else set()
+            if admitted := sorted(one for one in sources if one in needed or _admits(allowed, one)):
                 yield Refusal(
                     Code.ENVIRONMENT_CROSSED,
                     each.id,
                     f"this service is in `{each.environment}`, but could reach the private route of "
-                    f"{service.id}, because the edge cannot distinguish it from {call.consumer.id}",
+                    f"{service.id} from {admitted[0]}",
                     each.at,
-                    related=(RelatedPlace(ask_location(route, "allow"), "must admit the caller's address"),),
+                    related=(RelatedPlace(ask_location(route, "allow"), "admits whole nodes"),),
                     answers=(
                         Fix("move it away from the callers' nodes; all nodes with an edge count as one"),
+                        Fix("keep only the callers' own addresses in `allow`"),
                         Fix("stop it", f"gitmesh stop {each.id}"),
                         share_fix(service),
                         Fix(f"remove the replicas of {service.id}, and the callers' addresses from `allow`"),
@@ -138,6 +136,12 @@ def _sources(mesh: Mesh, route: Binding, client: Assignment) -> set[str]:
         PODMAN_POOL if node == _nearest_edge(mesh, route, node) else mesh.nodes[node].address
         for node in mesh.nodes.keys() & {client.node, *client.replicas}
     }
+
+
+def _admits(allowed: Iterable[str], source: str) -> bool:
+    with suppress(ValueError):  # a node's address may be a host name
+        return any(_contains(each, source) for each in allowed)
+    return False
 
 
 def _contains(outer: str, inner: str) -> bool:

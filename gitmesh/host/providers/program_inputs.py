@@ -91,8 +91,8 @@ def _describe_unusable(name: str, *, is_taken: bool) -> str:
         "which a current consumer now has; its data stays if you withdraw the request with "
         "`gitmesh purge ID --done`"
         if is_taken
-        else "which this node does not know; withdraw the request with `gitmesh purge ID --done`, "
-        "deploy the consumer again, then remove and purge it"
+        else "which this node does not know; withdraw the request with `gitmesh purge ID --done`, and if the "
+        "data is still on the server, deploy the consumer again, then remove and purge it"
     )
 
 

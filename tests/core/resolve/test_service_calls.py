@@ -209,8 +209,19 @@ POSTGRES = {
             AT_EDGE | {CADDY: FILES[CADDY] | {"replicas": ["delphi"]}} | staging("blog", "delphi"),
             "delphi/blog-staging",
         ),
+        (REMOTE | private(PODMAN_POOL, "10.7.0.13") | staging("blog"), "athens/blog-staging"),
+        (private("10.0.0.0/8") | staging("blog", "sparta"), "sparta/blog-staging"),
     ],
-    ids=["edge", "other node", "its replica", "preview", "caller's replica", "second edge"],
+    ids=[
+        "edge",
+        "other node",
+        "its replica",
+        "preview",
+        "caller's replica",
+        "second edge",
+        "former caller's node",
+        "wide range",
+    ],
 )
 def test_staging_is_refused_where_a_private_route_must_admit_a_caller(changes, neighbour):
     (refusal,) = resolved(changes, refused=[Code.ENVIRONMENT_CROSSED]).refusals
@@ -227,14 +238,13 @@ def test_staging_is_refused_where_a_private_route_must_admit_a_caller(changes, n
         AT_EDGE | POSTGRES | staging("postgres"),
         private(PODMAN_POOL, shared=True) | staging("blog"),
         private("192.0.2.0/24", replicas=[]) | staging("blog"),
-        private("10.0.0.0/8") | staging("blog"),
         replicated() | staging("blog"),
         AT_EDGE | staging("blog") | {"mesh.yaml": FILES["mesh.yaml"].replace("enforce", "report")},
         staging("front") | staging("api", "sparta", **AT_EDGE[API]),
     ],
     ids=[
         *("other node", "edge without a caller", "stopped", "shared neighbour", "database", "shared API"),
-        *("no replicas", "wide range", "public", "not enforced", "production beside staging's caller"),
+        *("no replicas", "public", "not enforced", "production beside staging's caller"),
     ],
 )
 def test_private_route_accepts_other_neighbours(changes):
