@@ -272,6 +272,9 @@ def _key_choice_refusals(file: str, keys: tuple[str | int, ...], error: Violatio
     if not isinstance(error.instance, Mapping):
         return
     if not any(choice in error.instance for choice in choices):
+        if "module" in choices and "contract" in error.instance:
+            yield _contract_key_refusal(file, keys, error.instance["contract"])
+            return
         for key in error.instance:
             if close := nearest_choice(key, choices):
                 yield _unknown_key_refusal(file, (*keys, key), close, choices)
@@ -281,6 +284,15 @@ def _key_choice_refusals(file: str, keys: tuple[str | int, ...], error: Violatio
         f"keep one of {_join_quoted(present)}" if len(present) > 1 else f"add one of {_join_quoted(choices)}"
     )
     yield _schema_refusal(file, keys, message, answer)
+
+
+def _contract_key_refusal(file: str, keys: tuple[str | int, ...], contract: Json) -> Refusal:
+    """Return the refusal for `{contract: NAME}`, the natural guess for a requirement's `{module: NAME}`."""
+    is_name = isinstance(contract, str) and re.fullmatch("[a-z][a-z0-9-]{0,31}", contract)
+    text = f"write `module: {contract if is_name else 'NAME'}`"  # anything but a name may be a secret
+    fix = Fix(text, edits=(Respell("contract", "module"),))
+    problem = "unknown key; a requirement names its contract with `module`"
+    return _schema_refusal(file, (*keys, "contract"), problem, fix)
 
 
 def _enum_refusal(file: str, keys: tuple[str | int, ...], error: Violation, message: str | None) -> Refusal:
