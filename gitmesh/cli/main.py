@@ -115,6 +115,7 @@ EVERYDAY = {
     "image": "Pin and update container images.",
     "check": "Validate the mesh and report every problem.",
     "plan": "Preview what a change will do on each node.",
+    "deploy": "Show the plan of your edits, ask, and deploy them.",
     "sync": "Deploy main now and wait until it is healthy.",
     "history": "List deployments with their version and outcome.",
     "rollback": "Return a service to its previous configuration.",
@@ -126,7 +127,17 @@ EVERYDAY = {
     "restore": "Restore a service from a backup or a dump.",
     "node": "List, add, rename, pause, replace and revoke nodes.",
 }
-"""The default help, which has at most 28 lines. Repeating the summaries avoids importing the commands."""
+"""The default help, which has at most 35 lines. Repeating the summaries avoids importing the commands."""
+
+_FIRST_STEPS = """
+Examples:
+  gitmesh start example.org root@203.0.113.7
+  gitmesh add miniflux
+  gitmesh set miniflux env.TZ=UTC --sync
+
+More: `gitmesh COMMAND --help`, `gitmesh help --all`, `gitmesh help topics`.
+"""
+_IS_BRIEF = "gitmesh.is_brief_help"
 
 KEEP_PRIVATE = frozenset(
     (
@@ -167,8 +178,9 @@ _ADD = (
     ("to run an image", "gitmesh add IMAGE:TAG"),
 )
 _RELEASE = ("to build a Dockerfile, push its image and deploy it", "gitmesh release NAME DIRECTORY")
+_EDITS = ("to deploy your edits", "gitmesh deploy")
 _DEPLOY = (
-    ("to deploy your edits", "gitmesh sync --commit"),
+    _EDITS,
     _RELEASE,
     *_ADD,
     ("to deploy another version of an image", "gitmesh image set NAME TAG --sync"),
@@ -242,7 +254,7 @@ HINTS: dict[str, Sequence[tuple[str, str]]] = {
     "proxy": _FORWARD,
     "ps": [_LIST],
     "psql": [_DATABASE],
-    "push": [_RELEASE, ("to deploy your edits", "gitmesh sync --commit")],
+    "push": [_RELEASE, _EDITS],
     "redeploy": _DEPLOY,
     "releases": [_HISTORY],
     "rm": [_REMOVE],
@@ -309,6 +321,21 @@ def _hinting_at_usage() -> Iterator[None]:
         raise
 
 
+class _HelpContext(click.Context):
+    """The context of every command below the root. Click asks it for the help."""
+
+    def get_help(self) -> str:
+        from gitmesh.cli.help_pages import brief_page, full_page  # imported late to keep startup fast
+
+        return brief_page(self) if self.meta.get(_IS_BRIEF) else full_page(self)
+
+
+def _use_help_pages(command: click.Command) -> None:
+    command.context_class = _HelpContext
+    for each in command.commands.values() if isinstance(command, click.Group) else ():
+        _use_help_pages(each)
+
+
 class Commands(click.Group):
     """The group of all commands; a command's module is imported when it is used, or for the full help."""
 
@@ -322,6 +349,7 @@ class Commands(click.Group):
         module, _, attribute = _IMPORT_PATHS[cmd_name].partition(":")
         command = getattr(importlib.import_module(module), attribute)
         assert isinstance(command, click.Command)
+        _use_help_pages(command)
         return command
 
     def resolve_command(
@@ -335,9 +363,9 @@ class Commands(click.Group):
             hint = hints or suggest_command(name, list(_IMPORT_PATHS))
             raise UsageError(f"unknown command `{name}`{hint}", "gitmesh help --all")
         if name == "deploy" and args[1:] and not args[1].startswith("-") and not ctx.resilient_parsing:
-            raise UsageError(
-                f"`deploy` is the controller's command, and takes no name{_format_hints(_DEPLOY)}"
-            )
+            raise UsageError(f"`deploy` takes no name{_format_hints(_DEPLOY)}")
+        # Click does not tell a command which spelling asked for its help.
+        ctx.meta[_IS_BRIEF] = next((each for each in args if each in ("-h", "--help")), None) == "-h"
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -354,7 +382,7 @@ class Commands(click.Group):
         formatter.write(f"{self.get_short_help_str(sys.maxsize)}\n\n")
         with formatter.indentation():
             formatter.write_dl(list(EVERYDAY.items()))
-        formatter.write("\nMore: `gitmesh help COMMAND`, `gitmesh help --all`, `gitmesh help topics`.\n")
+        formatter.write(_FIRST_STEPS)
 
     def get_full_help(self, ctx: click.Context) -> str:
         """Return the help with every command, the global options and the exit codes."""

@@ -9,6 +9,7 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
+from gitmesh.cli.help_layouts import LAYOUTS, SHARED_COMMON, SHARED_GROUPS
 from gitmesh.cli.main import DESTRUCTIVE, EVERYDAY, HINTS, cli
 from tests.cli.test_help_examples import TOP_COMMANDS, command_names, find_command
 from tests.docs.test_mentioned_commands import command_error
@@ -31,17 +32,70 @@ def test_summary_is_complete_on_one_line_at_80_columns(name: str) -> None:
     assert ([last, summary] in [line.split(None, 1) for line in page.splitlines()]) == (name not in ALIASES)
 
 
-def test_default_help_fits_one_screen_with_the_prompt() -> None:
+def test_default_help_lists_the_everyday_commands() -> None:
     lines = gitmesh("--help").output.splitlines()
-    assert len(lines) <= 28 and max(map(len, lines)) <= 80
-    assert [line.split()[0] for line in lines if line.startswith("  ")] == list(EVERYDAY)
+    assert len(lines) <= 35 and max(map(len, lines)) <= 80
+    listed, examples = lines[: lines.index("Examples:")], lines[lines.index("Examples:") + 1 : -2]
+    assert [line.split()[0] for line in listed if line.startswith("  ")] == list(EVERYDAY)
+    assert examples and not any(map(command_error, examples))
+    assert gitmesh("-h").output.splitlines() == lines
     assert "gitmesh help --all" in lines[-1]
-    assert {"check", "plan", "history"} <= EVERYDAY.keys()
+    assert {"check", "plan", "deploy", "history"} <= EVERYDAY.keys()
 
 
 @pytest.mark.parametrize("name", EVERYDAY)
 def test_default_help_repeats_the_summary_of_the_command(name: str) -> None:
     assert EVERYDAY[name] == find_command([name])[0].get_short_help_str(80)
+
+
+def option_names(name: str) -> list[str]:
+    params = find_command(name.split())[0].params
+    return [max(each.opts, key=len) for each in params if isinstance(each, click.Option) and not each.hidden]
+
+
+def listed_options(page: str) -> list[str]:
+    return re.findall(r"(?m)^  (?:-\w, )?(--[\w-]+)", page)
+
+
+@pytest.mark.parametrize("name", command_names())
+def test_brief_help_fits_35_lines_and_points_to_what_it_omits(name: str) -> None:
+    done, full = gitmesh(*name.split(), "-h"), gitmesh(*name.split(), "--help").stdout
+    lines = done.stdout.splitlines()
+    assert done.exit_code == 0 and len(lines) <= 35 and max(map(len, lines)) <= 80
+    assert find_command(name.split())[0].get_short_help_str(80) in done.stdout
+    assert re.search(rf"(?m)^  (Example: )?gitmesh {name}\b", done.stdout)
+    omitted = set(re.sub(r"(?m)^(\S.*:|  -h, --help .*)$", "", full).split()) - set(done.stdout.split())
+    assert not omitted or f"`gitmesh {name} --help`" in lines[-1]
+
+
+@pytest.mark.parametrize("name", command_names())
+def test_full_help_has_the_description_and_every_option_once_in_small_groups(name: str) -> None:
+    page = gitmesh(*name.split(), "--help").stdout
+    assert "".join((find_command(name.split())[0].help or "").replace("\b", "").split()) in "".join(
+        page.split()
+    )
+    groups = [listed_options(each) for each in page.split("\n\n") if re.match(r"\S.*:\n", each)]
+    assert sorted(each for group in groups for each in group) == sorted([*option_names(name), "--help"])
+    assert max(map(len, groups)) <= 10
+
+
+@pytest.mark.parametrize("name", LAYOUTS)
+def test_layout_names_existing_options(name: str) -> None:
+    layout = LAYOUTS[name]
+    assert set(" ".join((layout.common or "", *layout.groups.values())).split()) <= set(option_names(name))
+    for example in layout.examples:
+        assert example.startswith(f"gitmesh {name} ") and command_error(example) is None
+        assert all(example in gitmesh(name, option).stdout for option in ("-h", "--help"))
+
+
+def test_shared_groups_name_existing_options() -> None:
+    known = {each for name in command_names() for each in option_names(name)}
+    assert set(SHARED_COMMON) <= set(" ".join(SHARED_GROUPS.values()).split()) <= known
+
+
+def test_brief_help_of_set_shows_a_variable_and_a_secret() -> None:
+    page = gitmesh("set", "notes", "-h").stdout
+    assert re.search(r"env\.\w+=", page) and re.search(r"env\.\w+ --secret", page) and "--label" not in page
 
 
 def test_completion_offers_every_command() -> None:
@@ -69,7 +123,7 @@ def test_help_command_prints_the_same_page_as_the_option(name: str) -> None:
         ("config:set A=b", "gitmesh set"),
         ("validate", "gitmesh check"),
         ("lsit", "`list`"),
-        ("deploy gitea", "gitmesh sync --commit"),
+        ("deploy gitea", "edits: gitmesh deploy"),
         ("list --json", "gitmesh list --format json"),
         ("update", "gitmesh image update"),
         *((word, "gitmesh release") for word in ("build", "push", "up", "apps:create", "deploy shop")),
@@ -85,6 +139,7 @@ def test_help_command_prints_the_same_page_as_the_option(name: str) -> None:
         ("unpause gitea", "gitmesh resume"),
         ("help uninstall", "gitmesh leave"),
         ("help chekc", "did you mean `check`"),
+        ("help node lsit", "did you mean `list`"),
         ("help node nothing", "gitmesh node -"),
         ("help check xylophone", "gitmesh check --help"),
     ],

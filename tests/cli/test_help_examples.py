@@ -42,7 +42,7 @@ def command_names() -> list[str]:
 def test_each_help_has_an_example_that_parses(name: str) -> None:
     done = CliRunner().invoke(cli, [*name.split(), "--help"])
     assert done.exit_code == 0
-    _, found, example = " ".join(done.output.split()).partition("Example: gitmesh ")
+    _, found, example = done.output.replace("\\\n", "").splitlines()[-1].partition("gitmesh ")
     assert found, "no example"
     assert f"{example} ".startswith(f"{name} ")
     command, words = find_command(shlex.split(example.partition(" > ")[0].partition(" && ")[0]))

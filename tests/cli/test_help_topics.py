@@ -98,6 +98,27 @@ def test_search_without_a_result_is_a_usage_error(words):
     assert (done.exit_code, done.stdout) == (2, "")
 
 
+@pytest.mark.parametrize(
+    ("words", "first"),
+    [
+        ("container keeps crashing", "troubleshooting a-service-crashes-or-cannot-connect"),
+        ("502 bad gateway", "troubleshooting a-site-is-down-or-slow"),
+        ("my app cannot connect to its xylophone", "troubleshooting a-service-crashes-or-cannot-connect"),
+        ("forgot admin password", "single-sign-on recover-the-administrators-account"),
+    ],
+)
+def test_search_falls_back_to_partial_matches(words, first):
+    done = help_(*words.split())
+    found = re.findall(r"(?m)^  gitmesh help (.*)", done.stderr)
+    assert (done.exit_code, found[0]) == (2, first) and "partial matches" in done.stderr
+    assert all(help_(*each.split()).stdout.startswith("#") for each in found)
+
+
+def test_search_says_that_it_found_nothing():
+    done = help_("xylophone", "quartet")
+    assert done.exit_code == 2 and "found nothing for `xylophone quartet`" in done.stderr
+
+
 def test_changelog_is_a_topic_that_cites_the_manual():
     text = help_("changelog").stdout
     assert text.startswith("# Changelog") and ("upgrade-guide", "") in CITATION.findall(text)

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator
 import click
 
 from gitmesh.cli.change_options import SHARED_HELP
+from gitmesh.cli.help_pages import examples_of
 from gitmesh.cli.main import COMMANDS, cli
 from tools.reference.markdown import heading_link, table
 
@@ -82,8 +83,9 @@ def _describe(context: click.Context, options: list[str]) -> Iterator[str]:
     if options:
         yield "Options:"
         yield "\n".join(options)
-    if command.epilog:
-        yield f"```text\n{command.epilog}\n```"
+    examples = examples_of(context)
+    lines = "\n  ".join(("Examples:", *examples)) if examples[1:] else command.epilog
+    yield f"```text\n{lines}\n```"
 
 
 def _refer_to_shared(options: list[str], shared: list[str], frequent: list[str]) -> list[str]:

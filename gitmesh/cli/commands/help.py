@@ -11,14 +11,14 @@ from shutil import get_terminal_size
 import click
 
 from gitmesh.app.errors import UsageError, did_you_mean
-from gitmesh.cli.main import HINTS, Commands, suggest_command
+from gitmesh.cli.main import COMMANDS, HINTS, Commands, suggest_command
 from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.explain.manual import GUIDE_SUFFIX, HelpTopic, anchor_of, find_topic, topics
-from gitmesh.explain.search import SectionMatch, search_manual
+from gitmesh.explain.search import SectionMatch, search_manual, search_partially
 from gitmesh.report.explain import page
 
 _LIST = "topics"
-_MAX_MATCHES = 8
+_MAX_MATCHES, _MAX_PARTIAL = 8, 5
 
 
 def _complete(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
@@ -46,23 +46,33 @@ def help_(names: tuple[str, ...], show_all: bool) -> None:
     `gitmesh help topics` lists the pages. A SECTION is one of the page's headings, with spaces or hyphens.
     If a page is named like a command, its topic ends in `-guide`.
 
-    Other WORDS, such as `zero downtime`, search the manual for the sections that contain them all.
+    Other WORDS, such as `zero downtime`, search the manual for the sections that contain them all. If there
+    is none, the command lists the closest sections and exits with 2.
 
     A page is formatted in a terminal, where a long one opens in $PAGER. In a pipe, it is plain Markdown.
     """
     try:
         _print_named(names, show_all)
     except UsageError:
-        matches = [] if _has_better_hint(names) else search_manual(" ".join(names))
-        if not matches:
+        if _has_better_hint(names):
             raise
-        _print_matches(matches)
+        matches = search_manual(" ".join(names))
+        if not matches:
+            raise _failed_search(names) from None
+        click.echo(_format_matches(matches[:_MAX_MATCHES]))
+        if rest := matches[_MAX_MATCHES:]:
+            click.echo(f"and {len(rest)} more; add a word to narrow the search")
 
 
 def _has_better_hint(names: Sequence[str]) -> bool:
     """Return whether `names` look like a misspelt name or another tool's command, whose error says more."""
     if found := find_topic(names[0]):
         return bool(suggest_command(anchor_of(" ".join(names[1:])) or found[1], list(found[0].sections())))
+    ctx = click.get_current_context().find_root()
+    assert isinstance(ctx.command, Commands)
+    group = ctx.command.get_command(ctx, names[0])
+    if isinstance(group, click.Group) and len(names) == 2 and not search_manual(" ".join(names)):
+        return bool(suggest_command(names[1], list(group.commands)))
     return len(names) == 1 and (names[0] in HINTS or bool(_suggest_name(names[0])))
 
 
@@ -72,12 +82,26 @@ def _suggest_name(name: str) -> str:
     return suggest_command(name, [*ctx.command.list_commands(ctx), _LIST, *topics()])
 
 
-def _print_matches(matches: Sequence[SectionMatch]) -> None:
-    for each in matches[:_MAX_MATCHES]:
+def _failed_search(names: Sequence[str]) -> UsageError:
+    """Return the error for words that no section has together, with the sections that come closest."""
+    query = " ".join(names)
+    if closest := search_partially(query)[:_MAX_PARTIAL]:
+        message = (
+            f"no section of the manual has all of `{query}`; partial matches:\n{_format_matches(closest)}"
+        )
+    else:
+        message = f"found nothing for `{query}` in the commands or the manual"
+    if any(names[0] in commands for commands in COMMANDS.values()):
+        return UsageError(message, f"gitmesh {names[0]} --help")
+    return UsageError(message, f"gitmesh help {names[0] if find_topic(names[0]) else _LIST}")
+
+
+def _format_matches(matches: Sequence[SectionMatch]) -> str:
+    entries = []
+    for each in matches:
         title = f"{each.topic.title}: {each.heading}" if each.anchor else each.topic.title
-        click.echo(f"{title}\n  gitmesh help {each.topic.name} {each.anchor}".rstrip())
-    if rest := matches[_MAX_MATCHES:]:
-        click.echo(f"and {len(rest)} more; add a word to narrow the search")
+        entries.append(f"{title}\n  gitmesh help {each.topic.name} {each.anchor}".rstrip())
+    return "\n".join(entries)
 
 
 def _print_named(names: tuple[str, ...], show_all: bool) -> None:
@@ -103,7 +127,7 @@ def _print_command_help(names: Sequence[str], show_all: bool) -> None:
             raise UsageError(f"`{ctx.command_path}` has no subcommands", f"{ctx.command_path} --help")
         _, command, _ = ctx.command.resolve_command(ctx, [name])
         assert command is not None
-        ctx = click.Context(command, parent=ctx, info_name=name, **command.context_settings)
+        ctx = command.context_class(command, parent=ctx, info_name=name, **command.context_settings)
     if show_all and isinstance(ctx.command, Commands):
         click.echo(ctx.command.get_full_help(ctx))
     else:
