@@ -68,7 +68,8 @@ def find_scope(cache: Path, change: MergedChange, history: ServiceHistory) -> Me
     running = [id_ for id_ in assigned if not after.assignments[id_].stopped]
     # Another change of the same deployment may have moved the service.
     moved = (id_ for id_ in parts.keys() - assigned if events.get(id_) is HistoryEvent.MOVED)
-    running += sorted(id_ for id_ in moved if not new[id_].copies[id_].is_stopped)
+    meant_to_run = {each.module for each in after.assignments.values() if not each.stopped}
+    running += sorted(id_ for id_ in moved if module_of(id_) in meant_to_run)
     secrets = [id_ for id_ in parts if module_of(id_) in own.with_secrets]
     edited_nodes = {name for name, node in after.nodes.items() if _is_edited(edits, node.at.file)}
     changed_nodes = {path.split("/")[1] for path in own.paths}
