@@ -177,4 +177,4 @@ def test_deploy_by_earlier_release_can_be_audited_and_planned(
     assert gitmesh("check", "--repo", begun.mesh).exit_code == 3
     assert gitmesh("audit", "--repo", begun.mesh).exit_code == 0
     write_files(begun.mesh, {path: mesh(SHELL, job("[migrate]"))[path].decode()})
-    assert "change-job first" in gitmesh("plan", "HEAD", "--repo", begun.mesh).output
+    assert "change-job first" in gitmesh("plan", "HEAD", "--verbose", "--repo", begun.mesh).output

@@ -229,7 +229,7 @@ def test_plan_names_changes_that_bypass_the_stages(world):
         return json.loads(plan("--format=json"))["not-staged"]
 
     world.edit("mesh.yaml", ["rollout", "healthy"], "5m")
-    assert "  mesh.yaml rollout" in plan().splitlines()
+    assert "  mesh.yaml rollout" in plan("--verbose").splitlines()
     (world.mesh / "assignments/athens/web.yaml").unlink()
     assert not_staged() == {}
     (world.mesh / "assignments/sparta/web.yaml").unlink()

@@ -4,12 +4,10 @@ import json
 
 import pytest
 from msgspec.json import encode
-from msgspec.structs import replace
 
 from benchmarks.synthetic import mesh_files
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from gitmesh.core.plan.summaries import ServiceChange
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from gitmesh.report.plans.plan import as_json, as_review, as_text, as_tree, outline
@@ -170,7 +168,7 @@ def test_text_from_the_repository_stays_inside_code():
     above = as_markdown(plan_between({}, {ASSIGNMENT: {"values": {"title": text}}}), "").partition(
         "<details>"
     )[0]
-    assert above.count(text) == above.count(f"``` {text} ```") == 2
+    assert above.count(text) == above.count(f"``` {text} ```") == 1
 
 
 @pytest.mark.system
@@ -235,15 +233,13 @@ def test_a_review_omits_the_registrys_lists_of_images():
     assert "newer" in as_text(plan, "") and "newer" not in as_review(plan)
 
 
-def test_a_review_shows_the_contents_of_changed_files_but_not_of_a_new_services_files():
+def test_a_review_names_a_changed_file_whose_lines_the_full_plan_shows():
     plan = plan_between({}, file("first\nsecond line\n"))
-    assert "second line" in as_review(plan)
-    new = replace(plan, services=tuple(replace(each, change=ServiceChange.NEW) for each in plan.services))
-    assert "second line" in as_text(new, "")
-    assert "second line" not in as_review(new) and "/etc/app" in as_review(new)
+    assert "second line" in as_text(plan, "")
+    assert "second line" not in as_review(plan) and "/etc/app" in as_review(plan)
 
 
-def test_a_review_lists_every_secret_but_only_examples_of_their_steps():
+def test_a_review_lists_every_secret_but_not_their_steps():
     names = [f"key-{number}" for number in range(10, 20)]
     secrets = {name: {"module": "secret"} for name in names}
     files = {f"/run/{name}": {"text": f"${{{name}:value}}"} for name in names}
@@ -251,4 +247,3 @@ def test_a_review_lists_every_secret_but_only_examples_of_their_steps():
     review, last = as_review(plan), f"wait app@athens.{names[-1]}"
     assert all(each in review for each in files)
     assert last in as_text(plan, "") and last not in review
-    assert f"make-secret app@athens.{names[-1]}" in review

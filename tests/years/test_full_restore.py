@@ -137,7 +137,7 @@ def test_immediate_recovery_with_a_server_newer_than_the_backup(lived: Year) -> 
 
 def test_plan_never_shows_an_empty_vault_store(lived: Year) -> None:
     lived.house.run("assign", "gitmesh-vault", "delphi", "--fresh", "store")
-    assert "begin-empty" not in lived.house.run("plan")
+    assert "begin-empty" not in lived.house.run("plan", "--verbose")
 
 
 def test_store_moves_without_the_recovery_key(lived: Year) -> None:

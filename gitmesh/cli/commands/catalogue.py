@@ -272,10 +272,13 @@ def update(
         if bundled and is_vendored:
             raise UsageError("--commit, --pinned and --only apply only to vendored catalogues")
         if bundled or (not is_vendored and selects_bundled(checkout, name)):
-            _review_and_write(checkout, prepare_bundled, form, summarise=not verbose)
+            _review_and_write(checkout, prepare_bundled, form, verbose=verbose)
         else:
             _review_and_write(
-                checkout, lambda: prepare_update(checkout, name, commit, pinned=pinned, only=only), form
+                checkout,
+                lambda: prepare_update(checkout, name, commit, pinned=pinned, only=only),
+                form,
+                verbose=verbose,
             )
 
 
@@ -297,7 +300,7 @@ def _review_and_write(
     prepare: Callable[[], CatalogueChange],
     form: str,
     *,
-    summarise: bool = False,
+    verbose: bool = False,
 ) -> None:
     """Prepare a change, show it, ask for confirmation, write it and print the result."""
     from gitmesh.app.images.bundled import superseded_image_notes
@@ -312,7 +315,7 @@ def _review_and_write(
             change = with_pushed_plan(checkout, change)
         if form == "text":
             shown = replace(change.summary, planned=None) if change_options().plans_later else change.summary
-            _print_preview(shown, change.refusals, summarise=summarise)
+            _print_preview(shown, change.refusals, verbose=verbose)
         _confirm_write(change.summary)
         name_change(change.title)
         write_changes(checkout, change.changes)
@@ -322,8 +325,11 @@ def _review_and_write(
         sys.exit(3)
 
 
-def _print_preview(summary: VendorResult, refusals: Sequence[Refusal], *, summarise: bool) -> None:
-    click.echo(vendor_result.as_summary(summary) if summarise else as_text(summary), nl=False)
+def _print_preview(summary: VendorResult, refusals: Sequence[Refusal], *, verbose: bool) -> None:
+    summarise = summary.commit is None and not verbose  # only bundled definitions have no commit
+    click.echo(
+        vendor_result.as_summary(summary) if summarise else as_text(summary, verbose=verbose), nl=False
+    )
     if summary.planned is None and not change_options().plans_later:
         click.echo(
             "no plan, because the mesh is refused "

@@ -321,7 +321,7 @@ def _render_outcome(before: Checkout, after: Checkout) -> str:
     planned = plan_mesh(old, new)
     # These digests came from the registry, so an unchanged one is not a forgotten pin.
     values = tuple(replace(each, same_digest=False) for each in planned.values)
-    return plan.as_text(replace(planned, values=values), before.record_note())
+    return plan.as_text(replace(planned, values=values), before.record_note(), verbose=False)
 
 
 def _lookups_json(found: ImageLookups) -> Iterator[dict[str, Json]]:

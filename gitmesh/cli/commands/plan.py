@@ -79,7 +79,8 @@ def plan(
     the deployed commit, which is fetched from origin if possible. If there is no deployment, BASE is
     origin/main, or the last commit if the mesh was never pushed.
 
-    A change to more than ten nodes is summarised by cause unless you pass --verbose. JSON is always complete.
+    The plan lists the risks, and then each changed service with its changed values. --verbose adds each
+    node's steps, file contents and a new service's defaults. JSON is always complete.
 
     Exits with 0 on success, 3 if BASE or HEAD is refused, and 1 if either cannot be read. With --fail-on,
     exits with 4 if there is such a risk, or if a file changes that the plan cannot judge, such as a workflow.

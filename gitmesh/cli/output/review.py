@@ -115,7 +115,7 @@ def _print_files(title: str, paths: set[str]) -> None:
 
 
 def print_plan(planned: ChangePlan) -> None:
-    """Print a change's refusals, or else its new warnings, risks and steps."""
+    """Print a change's refusals, or else its new warnings, risks and changes."""
     from gitmesh.report.plans.plan import as_review
 
     after, refusals = planned.checked.checkout, planned.checked.refusals

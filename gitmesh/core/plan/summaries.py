@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from enum import StrEnum
 
 from msgspec import Struct
 
 from gitmesh.core.model.alerts import sends_alerts
-from gitmesh.core.model.container_settings import settings_of
+from gitmesh.core.model.container_settings import settings_of, value_layers
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_6, can_read
 from gitmesh.core.model.mesh import Mesh
-from gitmesh.core.model.reference import Text
+from gitmesh.core.model.reference import Ref, Text
 from gitmesh.core.model.route import has_options
 from gitmesh.core.plan.consequences import (
     PausedNode,
@@ -83,6 +83,10 @@ class ServiceSummary(Struct, frozen=True):
     """The requirements that start to use a hosted server."""
     is_watched: bool = False
     """Whether it sends alerts, and its replicas only report the loss of its node."""
+    defaults: frozenset[str] = frozenset()
+    """The settings of a new service that no operator has written."""
+    reads: frozenset[tuple[str, str, str]] = frozenset()
+    """The container, key and requirement of each variable whose unchanged definition reads a requirement."""
 
 
 def summarise_service(sides: ServiceSides, rotated: Iterable[str], deployed: Mesh) -> ServiceSummary:
@@ -116,7 +120,27 @@ def summarise_service(sides: ServiceSides, rotated: Iterable[str], deployed: Mes
         paused=paused_nodes(sides),
         hosted=newly_hosted(sides),
         is_watched=new is not None and _is_watched(new),
+        defaults=_default_settings(new) if new and not old else frozenset(),
+        reads=frozenset(_variable_reads(old, new) if old and new else ()),
     )
+
+
+def _default_settings(side: ServiceSide) -> frozenset[str]:
+    written = {key for values, _, _ in value_layers(side.reader.mesh, side.assignment) for key in values}
+    return frozenset(each.key for each in operator_facts(side.reader, side.bindings)) - written
+
+
+def _variable_reads(old: ServiceSide, new: ServiceSide) -> Iterator[tuple[str, str, str]]:
+    earlier, module = (side.reader.mesh.modules[side.assignment.module] for side in (old, new))
+    before = {each.name: each for each in earlier.runs}
+    for run in module.runs:
+        if (was := before.get(run.name)) is None:
+            continue
+        conditional = {name for each in (was, run) for part in each.when.values() for name in part.env}
+        for name, text in run.env.items():
+            if isinstance(text, tuple) and text == was.env.get(name) and name not in conditional:
+                references = (each for each in text if isinstance(each, Ref))
+                yield from ((run.name, f"env {name}", each.requirement) for each in references)
 
 
 def _public_texts(side: ServiceSide, deployed: Mesh) -> list[str]:

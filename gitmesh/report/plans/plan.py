@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from io import StringIO
-from itertools import groupby
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict
 
 from gitmesh.assess.stages import stage_lines, stages_json
-from gitmesh.core.model.ids import module_of, node_of, renamed_id
+from gitmesh.core.model.ids import module_of, renamed_id
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.refusal import Refusal
@@ -20,17 +18,15 @@ from gitmesh.core.plan.public_changes import PublicChange
 from gitmesh.core.plan.risks import Category
 from gitmesh.core.plan.stages import Bypass, RolloutWarning
 from gitmesh.core.plan.summaries import ServiceSummary
+from gitmesh.report.plans.brief import data_sentences, node_sentences, secret_sentences, with_decisive_values
 from gitmesh.report.plans.outline import OutlineItem, fold_across_nodes, fold_items
 from gitmesh.report.plans.risks import Quote, list_risks, risk_sentences
-from gitmesh.report.plans.summaries import summarise_plan, summary_item, without_image_lists
+from gitmesh.report.plans.summaries import summarise_plan, summary_item
 from gitmesh.report.plans.values import ShownDifference, ValueFilter
 from gitmesh.text.safe import safe
 from gitmesh.text.wording import MANY_NODES, join_with_and, pluralize
 
 _MAX_EXAMPLES = 3
-_VERBS = frozenset(each.value for each in Verb)
-_PER_VARIABLE = (Verb.TAKE_SECRET.value, Verb.WAIT.value)
-"""The steps that each encrypted variable adds, although the changes already list it."""
 
 _EXEMPTIONS = {
     Bypass.REVERT: "the change is a revert",
@@ -57,17 +53,46 @@ _ROLLOUT_WARNINGS = {
 _NO_CHANGES = (OutlineItem("nothing changes"),)
 
 
-def outline(
-    plan: MeshPlan, *, verbose: bool = True, free_text: bool = True, traces: bool = True
-) -> tuple[OutlineItem, ...]:
-    """Return the risks, the changed values and the steps. Unless `verbose`, repeats are summarised.
-
-    `traces` need no decision: the files that cause each step, the changes to the record and to the
-    registry's lists of images, the contents of a new service's files, and every step for its variables.
-    """
+def outline(plan: MeshPlan, *, verbose: bool = True, free_text: bool = True) -> tuple[OutlineItem, ...]:
+    """Return the risks, all changed values and the steps. Unless `verbose`, a large plan is brief."""
     values = ValueFilter.of(plan, free_text=free_text)
     risks = _section("risks", map(OutlineItem, _risk_lines(plan, values, verbose=verbose)))
-    return (*risks, *_details(plan, values, verbose=verbose, traces=traces)) or _NO_CHANGES
+    return (*risks, *_details(plan, values, verbose=verbose)) or _NO_CHANGES
+
+
+def _command_outline(plan: MeshPlan, *, verbose: bool) -> tuple[OutlineItem, ...]:
+    """Return what a command prints: everything if `verbose`, and otherwise each fact once."""
+    if verbose:
+        return outline(plan)
+    values = ValueFilter.of(plan)
+    risks = _section("risks", map(OutlineItem, _risk_lines(plan, values, verbose=False)))
+    return (*risks, *_brief_items(plan, values)) or (_summary_line(plan),)
+
+
+def _brief_items(plan: MeshPlan, values: ValueFilter) -> list[OutlineItem]:
+    """Return an entry for each changed service or other subject, and then the effects on the mesh."""
+    summaries = summarise_plan(with_decisive_values(plan), verbose=False)
+    entries = (summary_item(plan, each, values, verbose=False, contents=False) for each in summaries)
+    return [
+        *_section("changes", entries),
+        *_section("warnings", _unchanged_digest_items(plan)),
+        *_section("nodes", _examples(plan, node_sentences(plan))),
+        *_section("secrets", _examples(plan, secret_sentences(plan))),
+        *_section("data", _examples(plan, data_sentences(plan))),
+        *_rollout_items(plan),
+    ]
+
+
+def _examples(plan: MeshPlan, sentences: Iterable[str]) -> Iterator[OutlineItem]:
+    """Yield the sentences or, for many nodes, the first few and the number of the others."""
+    lines = list(sentences)
+    if len(plan.nodes) > MANY_NODES and len(lines) > MANY_NODES:
+        lines[MANY_NODES:] = [f"and {len(lines) - MANY_NODES} more, which `gitmesh plan --verbose` lists"]
+    return map(OutlineItem, lines)
+
+
+def _summary_line(plan: MeshPlan) -> OutlineItem:
+    return OutlineItem(heading(plan) + "; `gitmesh plan --verbose` lists every step" * bool(plan.nodes))
 
 
 def _risk_lines(plan: MeshPlan, values: ValueFilter, *, verbose: bool) -> Iterator[str]:
@@ -77,25 +102,15 @@ def _risk_lines(plan: MeshPlan, values: ValueFilter, *, verbose: bool) -> Iterat
         yield f"{category}: {sentence}"
 
 
-def _details(
-    plan: MeshPlan, values: ValueFilter, *, verbose: bool, traces: bool = True
-) -> tuple[OutlineItem, ...]:
-    summaries = summarise_plan(plan if traces else without_image_lists(plan), verbose=verbose)
-    items = (summary_item(plan, each, values, verbose=verbose, new_files=traces) for each in summaries)
-    changes = _section("changes", items)
+def _details(plan: MeshPlan, values: ValueFilter, *, verbose: bool) -> tuple[OutlineItem, ...]:
+    if not verbose and len(plan.nodes) > MANY_NODES:
+        return (*_brief_items(plan, values), _summary_line(plan))
+    summaries = summarise_plan(plan, verbose=verbose)
+    changes = _section("changes", (summary_item(plan, each, values, verbose=verbose) for each in summaries))
     changes += _section("warnings", _unchanged_digest_items(plan))
-    sections = _mesh_sections(plan if traces else replace(plan, causes=(), dropped=(), tentative=()))
-    if verbose or len(plan.nodes) <= MANY_NODES:
-        nodes = fold_across_nodes([OutlineItem(node, tuple(_node_items(plan, node))) for node in plan.nodes])
-        rest = (OutlineItem(each.line, fold_items(each.below)) for each in sections)
-        steps = (*nodes, *rest)
-        return (*changes, *(steps if traces else _fold_variable_steps(steps)))
-    return (
-        *changes,
-        *_items_by_cause(plan),
-        *(OutlineItem(each.line, _examples(each.below)) for each in sections),
-        OutlineItem(f"{heading(plan)}; `gitmesh plan --verbose` lists every step"),
-    )
+    nodes = fold_across_nodes([OutlineItem(node, tuple(_node_items(plan, node))) for node in plan.nodes])
+    rest = (OutlineItem(each.line, fold_items(each.below)) for each in _mesh_sections(plan))
+    return (*changes, *nodes, *rest)
 
 
 def _unchanged_digest_items(plan: MeshPlan) -> Iterator[OutlineItem]:
@@ -105,58 +120,6 @@ def _unchanged_digest_items(plan: MeshPlan) -> Iterator[OutlineItem]:
                 f"{each.subject}: the digest is unchanged, so the same image still runs. "
                 f"If you edited the tag by hand: gitmesh image pin {each.module}"
             )
-
-
-def _items_by_cause(plan: MeshPlan) -> Iterator[OutlineItem]:
-    """Yield an item for each module that changes, grouped by the shared files that affect it."""
-    files: dict[str, list[str]] = {}
-    for cause in plan.causes:
-        for touched in cause.touches:
-            files.setdefault(touched.assignment, []).append(cause.file)
-    groups: dict[str, dict[str, list[AssignmentPlan]]] = {}
-    for each in (each for planned in plan.nodes.values() for each in planned):
-        by_module = groups.setdefault(join_with_and(files.get(each.assignment, ["other changes"])), {})
-        by_module.setdefault(f"{module_of(each.assignment)}: {each.change}", []).append(each)
-    for title, by_module in sorted(groups.items()):
-        yield OutlineItem(title, tuple(_module_item(*each) for each in sorted(by_module.items())))
-
-
-def _module_item(title: str, plans: list[AssignmentPlan]) -> OutlineItem:
-    steps = Counter(line for each in plans for line in map(_describe_step, each.steps))
-    lines = (text if n == len(plans) else f"{text} on {pluralize(n, 'node')}" for text, n in steps.items())
-    nodes = join_with_and(node_of(each.assignment) for each in plans)
-    return OutlineItem(
-        f"{title} on {pluralize(len(plans), 'node')} ({nodes})", _examples(map(OutlineItem, lines))
-    )
-
-
-def _examples(items: Iterable[OutlineItem]) -> tuple[OutlineItem, ...]:
-    """Return a few items of each verb and count the rest, so that a rare kind of step is never hidden."""
-    kinds: dict[str, list[OutlineItem]] = {}
-    for each in items:
-        word = each.line.partition(" ")[0]
-        kinds.setdefault(word if word in _VERBS else "", []).append(each)
-    for alike in kinds.values():
-        if len(alike) > _MAX_EXAMPLES + 1:
-            alike[_MAX_EXAMPLES:] = [OutlineItem(f"and {len(alike) - _MAX_EXAMPLES} more")]
-    return tuple(OutlineItem(each.line, _examples(each.below)) for alike in kinds.values() for each in alike)
-
-
-def _fold_variable_steps(items: Iterable[OutlineItem]) -> tuple[OutlineItem, ...]:
-    """Return the items in their order, with only examples of the steps that a `.env` file multiplies."""
-    folded: list[OutlineItem] = []
-    for (verb, _), alike in groupby(items, key=_without_subject):
-        if verb in _PER_VARIABLE:
-            folded += _examples(alike)
-        else:
-            folded += (OutlineItem(each.line, _fold_variable_steps(each.below)) for each in alike)
-    return tuple(folded)
-
-
-def _without_subject(step: OutlineItem) -> tuple[str, str]:
-    """Return a step's verb and details, so that a step with another reason or reader is never folded."""
-    verb, _, rest = step.line.partition(" ")
-    return verb, rest.partition(" ")[2]
 
 
 def _mesh_sections(plan: MeshPlan) -> list[OutlineItem]:
@@ -252,13 +215,13 @@ def _cause_items(plan: MeshPlan) -> Iterator[OutlineItem]:
 def as_text(plan: MeshPlan, record: str, *, verbose: bool = True, warnings: Iterable[Refusal] = ()) -> str:
     """Render any `warnings` and the plan as indented lines, followed by any note on its `record`."""
     warned = _section("new warnings", map(OutlineItem, warning_lines(plan, warnings)))
-    return "\n".join(_lines_with_record([*warned, *outline(plan, verbose=verbose)], record)) + "\n"
+    items = [*warned, *_command_outline(plan, verbose=verbose)]
+    return "\n".join(_lines_with_record(items, record, verbose=verbose)) + "\n"
 
 
 def as_review(plan: MeshPlan, record: str = "", warnings: Iterable[Refusal] = ()) -> str:
-    """Render the plan that a command shows for its own change, without `traces`."""
-    warned = _section("new warnings", map(OutlineItem, warning_lines(plan, warnings)))
-    return "\n".join(_lines_with_record([*warned, *outline(plan, verbose=False, traces=False)], record))
+    """Render the brief plan, as `gitmesh plan` prints it, without the final newline."""
+    return as_text(plan, record, verbose=False, warnings=warnings).removesuffix("\n")
 
 
 def warning_lines(plan: MeshPlan, warnings: Iterable[Refusal], quote: Quote = str) -> Iterator[str]:
@@ -273,14 +236,19 @@ def warning_lines(plan: MeshPlan, warnings: Iterable[Refusal], quote: Quote = st
 
 
 def detail_lines(plan: MeshPlan, record: str, *, verbose: bool) -> list[str]:
-    """Return the lines of `as_text` that follow the risks."""
+    """Return the lines of `outline` that follow the risks."""
     details = _details(plan, ValueFilter.of(plan), verbose=verbose)
-    return _lines_with_record(details or [OutlineItem(heading(plan))], record)
+    return _lines_with_record(details or [OutlineItem(heading(plan))], record, verbose=True)
 
 
-def _lines_with_record(items: Iterable[OutlineItem], record: str) -> list[str]:
+def _lines_with_record(items: Iterable[OutlineItem], record: str, *, verbose: bool) -> list[str]:
     lines = [line for each in items for line in _indented_lines(each, 0)]
-    return [*lines, f"record: {safe(record)}"] if record else lines
+    return [*lines, _record_line(record, verbose=verbose)] if record else lines
+
+
+def _record_line(record: str, *, verbose: bool) -> str:
+    """Return the note on the record. A brief plan has one only if it may be outdated or incomplete."""
+    return f"{'record' if verbose else 'deployed state'}: {safe(record)}"
 
 
 def _indented_lines(branch: OutlineItem, depth: int) -> Iterator[str]:
@@ -303,13 +271,13 @@ def as_tree(plan: MeshPlan, record: str, width: int, *, verbose: bool = True) ->
 
     buffer = StringIO()
     console = Console(file=buffer, force_terminal=True, color_system="standard", width=width)
-    for each in outline(plan, verbose=verbose):
+    for each in _command_outline(plan, verbose=verbose):
         tree = Tree(Text(safe(each.line), "bold"), guide_style="dim")
         for branch in each.below:
             grow(tree, branch, _line_colour(branch.line))
         console.print(tree)
     if record:
-        console.print(Text(f"record: {safe(record)}", "dim"))
+        console.print(Text(_record_line(record, verbose=verbose), "dim"))
     return buffer.getvalue()
 
 
@@ -342,7 +310,7 @@ def heading(plan: MeshPlan) -> str:
     if not changes:
         is_empty = not (plan.risks or plan.differences or plan.public or _mesh_sections(plan))
         return "nothing changes" if is_empty else "no container changes"
-    dropped = f", {pluralize(len(plan.dropped), 'assignment')} dropped" if plan.dropped else ""
+    dropped = f", {pluralize(len(plan.dropped), 'service')} removed" if plan.dropped else ""
     return f"{pluralize(changes, 'change')} on {pluralize(len(plan.nodes), 'node')}{dropped}"
 
 

@@ -5,11 +5,11 @@ Text from the repository appears only in code spans and blocks that it cannot cl
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 
 from gitmesh.core.model.refusal import Refusal
-from gitmesh.core.plan.differences import Difference
 from gitmesh.core.plan.mesh_plan import MeshPlan
+from gitmesh.report.plans.brief import with_decisive_values
 from gitmesh.report.plans.plan import detail_lines, heading, warning_lines
 from gitmesh.report.plans.risks import risk_sentences
 from gitmesh.report.plans.summaries import (
@@ -38,7 +38,7 @@ def as_markdown(
 ) -> str:
     """Return the comment. It fits into GitHub's limit, and says what it leaves out."""
     values = ValueFilter.of(plan)
-    summaries = summarise_plan(plan, verbose=verbose)
+    summaries = summarise_plan(with_decisive_values(plan), verbose=verbose)
     risks = f"{pluralize(len(plan.risks), 'risk')}; " if plan.risks else ""
     warned = (f"- {each}" for each in warning_lines(plan, warnings, _quote))
     blocks = [
@@ -77,7 +77,7 @@ def _summary_lines(plan: MeshPlan, summaries: Sequence[Summary], values: ValueFi
 def _summary_entry(
     plan: MeshPlan, summary: Summary, values: ValueFilter, most_values: int, most_lines: int
 ) -> str:
-    shown = _main_differences(summary)[:most_values]
+    shown = summary.differences[:most_values]
     below = [_difference_entry(summary, values.show(each), most_lines) for each in shown]
     if hidden := len(summary.differences) - len(shown):
         below.append(f"{pluralize(hidden, 'more value')} in the details")
@@ -94,21 +94,6 @@ def _difference_entry(summary: Summary, shown: ShownDifference, most_lines: int)
     changed = [safe(_shorten(each)) for each in shown.lines]
     fence = fence_for("\n".join(changed))
     return "\n    ".join([line, f"{fence}diff", *changed, fence])
-
-
-def _main_differences(summary: Summary) -> list[Difference]:
-    """Return the values to show outside the details. For a new service, those are its images and settings."""
-    images = [each for each in summary.differences if each.key == "image"]
-    others = [each for each in summary.differences if each.key != "image"]
-    if summary.service and summary.is_new:
-        others = [each for each in others if _is_operator_choice(each, summary.service.chosen)]
-    return [*images, *others]
-
-
-def _is_operator_choice(difference: Difference, chosen: Collection[str]) -> bool:
-    if difference.parts:
-        return difference.key.removeprefix("env ").removeprefix("limits.") in chosen
-    return not difference.key.startswith(("provides.", "pins."))
 
 
 def _quote(text: str) -> str:

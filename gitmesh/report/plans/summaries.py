@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.hosted import NOT_BACKED_UP
 from gitmesh.core.model.ids import module_of, node_of
-from gitmesh.core.model.revision import IMAGE_LISTS
 from gitmesh.core.plan.availability import Availability, Forecast
 from gitmesh.core.plan.differences import Difference, Scope
 from gitmesh.core.plan.mesh_plan import MeshPlan
@@ -68,7 +67,6 @@ def summarise_plan(plan: MeshPlan, *, verbose: bool) -> list[Summary]:
     # A provider whose consumer changes, and nothing else, appears in the steps.
     summaries = [each for each in services if _is_noticeable(plan, each)]
     summaries += [Summary(scope, subject, found) for (scope, subject), found in differences.items()]
-    summaries.sort(key=_only_lists_images)
     if verbose:
         return summaries
     groups: dict[object, list[Summary]] = {}
@@ -79,19 +77,10 @@ def summarise_plan(plan: MeshPlan, *, verbose: bool) -> list[Summary]:
     return [*rare, *(replace(first, alike=[each.subject for each in rest]) for first, *rest in common)]
 
 
-def _only_lists_images(summary: Summary) -> bool:
-    """Return whether the registry merely learns of another service's new image."""
-    return bool(summary.differences) and all(each.key.endswith(IMAGE_LISTS) for each in summary.differences)
-
-
-def without_image_lists(plan: MeshPlan) -> MeshPlan:
-    """Return the plan without the registry's lists, which repeat the images of other services."""
-    return replace(plan, differences=tuple(e for e in plan.differences if not e.key.endswith(IMAGE_LISTS)))
-
-
 def _is_noticeable(plan: MeshPlan, summary: Summary) -> bool:
-    is_only_changed = summary.service is not None and summary.service.change is ServiceChange.CHANGED
-    return bool(summary.differences) or not is_only_changed or bool(_forecast(plan, summary.service))
+    service = summary.service
+    is_only_changed = service is not None and service.change is ServiceChange.CHANGED and not service.rotated
+    return bool(summary.differences) or not is_only_changed or bool(_forecast(plan, service))
 
 
 def _forecast(plan: MeshPlan, service: ServiceSummary | None) -> Forecast | None:
@@ -233,14 +222,13 @@ def _quote_value(value: str | None, quote: Quote) -> str:
 
 
 def summary_item(
-    plan: MeshPlan, summary: Summary, values: ValueFilter, *, verbose: bool, new_files: bool = True
+    plan: MeshPlan, summary: Summary, values: ValueFilter, *, verbose: bool, contents: bool = True
 ) -> OutlineItem:
-    """Return the summary with its values. Unless `new_files`, a new service's files show only their size."""
+    """Return the summary with its values. Unless `contents`, files show only the size of their change."""
     listed, omitted = (summary.differences, {}) if verbose else _limit_tables(summary)
-    below = [_difference_item(summary, values.show(each), verbose=verbose) for each in listed]
-    if summary.is_new and not new_files:
-        sides = zip(listed, below, strict=True)
-        below = [OutlineItem(item.line) if each.key.startswith("file ") else item for each, item in sides]
+    below = [
+        _difference_item(summary, values.show(each), verbose=verbose, contents=contents) for each in listed
+    ]
     below += [OutlineItem(f"and {count} more in {table}") for table, count in omitted.items()]
     below += [OutlineItem(describe_alike(summary))] if summary.alike else []
     return OutlineItem(describe_summary(plan, summary), tuple(below))
@@ -260,10 +248,15 @@ def _limit_tables(summary: Summary) -> tuple[list[Difference], Counter[str]]:
     return listed, omitted
 
 
-def _difference_item(summary: Summary, shown: ShownDifference, *, verbose: bool) -> OutlineItem:
+def _difference_item(
+    summary: Summary, shown: ShownDifference, *, verbose: bool, contents: bool
+) -> OutlineItem:
+    lines = shown.lines
+    if not contents and shown.source.key.startswith("file "):
+        lines = lines[:1] if shown.has_ownership else ()
     return OutlineItem(
         describe_difference(summary, shown, verbose=verbose),
-        tuple(map(OutlineItem, _cut_lines(shown.lines, verbose))),
+        tuple(map(OutlineItem, _cut_lines(lines, verbose))),
     )
 
 

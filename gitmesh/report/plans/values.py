@@ -28,6 +28,8 @@ class ShownDifference(Struct, frozen=True):
     old: str | None = None
     new: str | None = None
     lines: tuple[str, ...] = ()
+    has_ownership: bool = False
+    """Whether the first of the `lines` states a file's changed owner or mode."""
 
 
 class ValueFilter:
@@ -89,9 +91,9 @@ class ValueFilter:
         before, shown_before = (each and each.removeprefix(old_header) for each in (difference.old, old))
         after, shown_after = (each and each.removeprefix(new_header) for each in (difference.new, new))
         lines = _diff_lines(before, after, shown_before, shown_after)
-        if old_header.strip() != new_header.strip():
+        if has_ownership := old_header.strip() != new_header.strip():
             lines = (f"  (owner and mode: {' → '.join(headers)})", *lines)
-        return ShownDifference(difference, lines=lines)
+        return ShownDifference(difference, lines=lines, has_ownership=has_ownership)
 
     def _mask(self, difference: Difference, value: str | None) -> str | None:
         if not value or not (difference.is_text or value.isdecimal()):

@@ -51,9 +51,9 @@ def heading(update: VendorResult) -> str:
     return f"catalogue {update.name}: {versions} of {update.remote}"
 
 
-def as_text(update: VendorResult) -> str:
+def as_text(update: VendorResult, *, verbose: bool) -> str:
     """Render the diff, the heading and the plan."""
-    planned = "" if update.planned is None else f"\n{plan.as_text(update.planned, '')}"
+    planned = "" if update.planned is None else f"\n{plan.as_text(update.planned, '', verbose=verbose)}"
     # A vendored catalogue's diff does not cover the mesh's own files.
     own = [
         f"  {action} {path}" for path, action in update.changes if update.commit and not catalogue_of(path)

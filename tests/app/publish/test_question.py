@@ -189,4 +189,4 @@ def test_a_deployed_removal_does_not_block_a_handwritten_service(attempt):
 def test_a_plan_promises_no_step_on_a_revoked_node(attempt):
     assert run(attempt, SET) == 0
     assert run(attempt, "node revoke athens") == 0
-    assert run(attempt, "plan") == 0 and "recreate" not in attempt.output, attempt.output
+    assert run(attempt, "plan --verbose") == 0 and "recreate" not in attempt.output, attempt.output

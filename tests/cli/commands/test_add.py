@@ -152,7 +152,7 @@ def test_prints_address_user_and_password_once(mesh: World, monkeypatch: pytest.
     ]
     assert git(mesh.mesh, "status", "--short") == "M  mesh.yaml" and "stay uncommitted: mesh.yaml" in output
     assert "main is" in done.stderr and "main is" not in output
-    assert "  notes@delphi: new\n" in output and "open-port" in output
+    assert "  notes@delphi: new, at https://notes.example.org" in output and "open-port" not in output
     assert not any(each in output for each in ("record", "because of", "tentative"))
     *_, address, user, password = (each.split() for each in output.splitlines())
     assert (address, user) == (["address", "https://notes.example.org"], ["user", "admin"])

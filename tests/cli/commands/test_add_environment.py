@@ -118,7 +118,7 @@ def test_secret_that_a_shared_provider_passes_on_must_be_shared(world, monkeypat
 @pytest.mark.usefixtures("in_mesh")
 def test_plan_shows_a_new_environment_that_changes_no_container():
     run("assign postgres@sparta --environment staging --shared")
-    assert "environment: staging" in run("plan").stdout
+    assert "environment: production → staging" in run("plan").stdout
 
 
 @pytest.fixture

@@ -101,7 +101,7 @@ def test_update_stays_within_the_major_version_and_shows_the_plan(mesh, registry
     before = file_contents(mesh)
     assert "postgres 17.12 -> 17.20; 18.1 is available with --major" in run("image", "outdated", "postgres")
     assert file_contents(mesh) == before
-    assert "recreate postgres" in run("image", "update", "postgres")
+    assert "postgres restarts" in run("image", "update", "postgres")
     assert f":17.20@{digests['17.20']}" in (mesh / "modules/postgres/module.yaml").read_text()
     output = run("image", "update", "postgres", "--major")
     assert "17.20 -> 18.1" in output and "help upgrade-database" in output

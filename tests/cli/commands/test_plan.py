@@ -167,7 +167,7 @@ DEFAULTS = {
 def test_a_default_written_out_changes_nothing(mesh: Path, default: str) -> None:
     path, text = DEFAULTS[default]
     write_mesh(mesh, {path: text})
-    done = plan(mesh)
+    done = plan(mesh, "HEAD", "--verbose")
     assert done.exit_code == 0, done.output
     assert done.output.startswith("nothing changes\n") or "affects" in done.output
     assert plan_json(mesh)["nodes"] == {}
@@ -249,7 +249,7 @@ def test_what_is_handed_over_anew_lists_who_reads_it_and_no_digest(two: Path, fo
     assert affected_by_file(two) == {
         "handed/mail.yaml": ["gitea@athens reads it as relay", "gitea@sparta reads it as relay"]
     }
-    output = plan(two, "HEAD", "--format", form).output
+    output = plan(two, "HEAD", "--verbose", "--format", form).output
     assert "take-secret" in output and "new value supplied" in output and "gitea@sparta gitea" in output
     digests = [
         hashlib.sha256(HANDED.format(value=each).encode()).hexdigest() for each in ("old", "GMCANARYnew")
@@ -390,7 +390,7 @@ def test_ports_allocated_in_base_are_not_reused(mesh: Path) -> None:
     write_mesh(mesh, {"mesh.yaml": FILES["mesh.yaml"] + "choose: {route: caddy@delphi}\n"})
     commit(mesh)
     write_mesh(mesh, {"assignments/athens/aa.yaml": "", "assignments/athens/gitea.yaml": PINNED})
-    output = plan(mesh).output
+    output = plan(mesh, "HEAD", "--verbose").output
     assert "port 31001 of aa@athens.https" in output and "move-port" not in output
 
 
@@ -452,7 +452,7 @@ def test_lists_assignments_held_by_rollout(two: Path) -> None:
 def test_a_plan_shows_free_text_without_its_password(mesh: Path, form: str) -> None:
     values = "values: {web.name: git.example.org, title: 'ftp://ada:GMCANARY@files.example.org'}\n"
     write_mesh(mesh, assignments__athens__gitea=values)
-    done = plan(mesh, "HEAD", "--format", form)
+    done = plan(mesh, "HEAD", "--verbose", "--format", form)
     assert done.exit_code == 0 and "env TITLE" in done.output and "files.example.org" in done.output
     assert "GMCANARY" not in done.output
 
@@ -506,7 +506,8 @@ def test_routes_and_moved_databases_are_not_orphaned(tmp_path: Path) -> None:
     commit(mesh)
     CliRunner().invoke(cli, ["move", "umami@athens", "sparta", "--repo", str(mesh)])
     (mesh / "assignments/athens/miniflux.yaml").unlink()
-    kept = [line.split()[1:3] for line in plan(mesh).output.splitlines() if line.startswith("    keep-data")]
+    lines = plan(mesh, "HEAD", "--verbose").output.splitlines()
+    kept = [line.split()[1:3] for line in lines if line.startswith("    keep-data")]
     assert kept == [["postgres-database", "miniflux_athens"]]
 
 

@@ -42,7 +42,7 @@ def test_a_place_is_held_until_its_data_has_left(world, place):
 def test_plan_names_previous_owner_of_reused_path(world):
     run(world, "unassign", "vaultwarden", "athens")
     run(world, "assign", "redis", "athens", "--place", "data=/srv/a/b")
-    plan = gitmesh("plan", "--repo", world.mesh).output
+    plan = gitmesh("plan", "--verbose", "--repo", world.mesh).output
     assert "was vaultwarden@athens.data" in plan and "unless it already has data" not in plan
 
 

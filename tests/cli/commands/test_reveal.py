@@ -106,7 +106,7 @@ def test_only_recipient_can_open_revealed_secret(world: World, people: dict[str,
     assert f"gitmesh reveal {JWT} --open" in done.output and "still to fix" not in done.output
     assert world.files(REVEAL) == {}, "nothing is revealed before it is approved"
     plan = CliRunner().invoke(cli, ["plan", "--repo", str(world.mesh)]).output
-    assert "its jwt is revealed to" in " ".join(plan.split()), plan
+    assert f"{JWT} will be revealed to" in " ".join(plan.split()), plan
     remarks = deploy_and_pull(world)
     assert [each for each in remarks if each.startswith(f"{JWT}: revealed; after reading it")]
     status = CliRunner().invoke(cli, ["vault", "status", "--root", str(world.root("delphi"))]).output

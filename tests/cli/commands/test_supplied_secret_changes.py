@@ -38,10 +38,10 @@ def world(tmp_path, mesh):
 
 def test_revert_does_not_restore_supplied_value(world):
     hand(world, "roses4242")
-    assert "take-secret" in output_of(world, "plan") and "earlier deploy" not in output_of(world, "check")
+    assert "new value" in output_of(world, "plan") and "earlier deploy" not in output_of(world, "check")
     deploy(world)
     git(world.mesh, "revert", "--no-edit", "HEAD")
-    assert "take-secret" not in output_of(world, "plan")
+    assert "new value" not in output_of(world, "plan")
     assert all("never imported twice" in output_of(world, each) for each in ("check", "plan"))
 
 
@@ -119,7 +119,7 @@ def test_reverted_value_is_reported_until_the_vault_and_the_file_agree(world):
         return "handed-missing" in [each["code"] for each in checked.get("warnings", ())]
 
     def plan():
-        return gitmesh("plan", "HEAD~1", "--repo", world.mesh).output
+        return gitmesh("plan", "HEAD~1", "--verbose", "--repo", world.mesh).output
 
     hand(world, "roses4242")
     world.commit_push()
