@@ -9,6 +9,7 @@ WarningHandler = Callable[[str, Callable[[bool], str] | None], None]
 _handlers: list[WarningHandler] = []
 _tick_handlers: list[Callable[[], None]] = []
 _TICK_SECONDS = 1.0
+_interruption: list[str] = []
 
 
 def warn(message: str, details: Callable[[bool], str] | None = None) -> None:
@@ -31,6 +32,15 @@ def handling_warnings(handler: WarningHandler) -> Iterator[None]:
         yield
     finally:
         _handlers.remove(handler)
+
+
+def if_interrupted(effect: str) -> None:
+    """Set what is and is not deployed if the command is interrupted from now on."""
+    _interruption[:] = [effect]
+
+
+def interruption_effect() -> str:
+    return "".join(_interruption)
 
 
 def announce_lock_wait(holder: str) -> None:

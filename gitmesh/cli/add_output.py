@@ -79,11 +79,6 @@ class TerminalAddListener(Struct, frozen=True):
     def waiting(self, reason: str) -> None:
         command_progress().update(reason)
 
-    def wait_interrupted(self, resume: str) -> None:
-        print_lines(
-            f"\nthe change is pushed and the deployment continues\nto resume waiting: {resume}", err=True
-        )
-
     def _print(self, text: str) -> None:
         print_lines(text, err=self.err)
 
@@ -98,12 +93,20 @@ def _connection_row(connection: Connection) -> tuple[str, ...]:
     return "connected", connection.requirement, connection.provider + " (automatic)" * connection.automatic
 
 
+def _last_line(added: AddResult) -> str:
+    if added.result != "running":
+        step = "its pull request is merged" if added.pull_request else "it is approved"
+        return f"{added.assignment} is not deployed until {step}"
+    address = f" at {added.address}" if added.address else ""
+    doubt = ", but its site is unverified" if added.unverified_sites else ""
+    return f"{added.assignment} is deployed and running{address}{doubt}"
+
+
 def print_added(added: AddResult, form: str, shown: set[str]) -> None:
     if form == "json":
         click.echo(json.dumps(to_builtins(added)))
         return
     rows = {
-        "address": added.address,
         "user": added.user,
         "password" if added.user else "token": added.password,
     }
@@ -112,8 +115,8 @@ def print_added(added: AddResult, form: str, shown: set[str]) -> None:
     parts = (
         connections,
         [each for each in added.notes if each not in shown],
-        [f"{added.assignment} is running"] if added.result == "running" else [],
         [f"  {key:<9} {value}" for key, value in rows.items() if value],
         [f"next: {each}" for each in added.next],
+        [_last_line(added)],
     )
     print_lines("\n\n".join("\n".join(part) for part in parts if part))

@@ -10,6 +10,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from gitmesh.app.log import if_interrupted
 from gitmesh.cli.options import Command, format_option, repo_option
 from gitmesh.cli.output.given_options import META_KEY, ChangeOptions, change_options
 
@@ -20,7 +21,7 @@ SHARED_HELP = {
     "opens a pull request. Default: ask in a terminal if mesh.yaml sets `ask-to-deploy`, or else only edit.",
     "pr": "Commit the change on a branch and open a pull request.",
     "dry_run": "Show the plan, and change nothing.",
-    "yes": "Ask for no confirmation, and do what the command does without a terminal.",
+    "yes": "Ask no questions. This only edits the files; to deploy too, add --sync.",
     "wait": "Wait up to MINUTES for the deployment.",
 }
 
@@ -73,6 +74,7 @@ def operation_options(
     def run(command: Command, arguments: dict[str, Any]) -> None:
         from gitmesh.cli.output.review import run_operation  # imported late to keep --help fast
 
+        if_interrupted("")  # some operations change machines without a push, so only they can tell
         run_operation(command, arguments, refused, is_staged=is_staged)
 
     texts = {

@@ -26,7 +26,7 @@ from gitmesh.app.edits.save_edits import (
     recording_writes,
 )
 from gitmesh.app.errors import CommandError, DeclinedError, RefusedError
-from gitmesh.app.log import warn
+from gitmesh.app.log import if_interrupted, warn
 from gitmesh.app.publish.last_edit import LastEdit, is_last_edit, redoing, remember_edit, uncommitted_edit
 from gitmesh.app.publish.titles import describe_files
 from gitmesh.app.workspace.checkout import find_enclosing_mesh, open_mesh, open_settings
@@ -71,6 +71,7 @@ class EditCommand(Struct, frozen=True):
 
     def start(self) -> None:
         options = self.options
+        if_interrupted("nothing was deployed; any edit stays in your working tree")
         enable_review(self.arguments["repo"])
         folder = self.arguments["repo"] or find_enclosing_mesh()
         if folder and not options.is_pushing:  # the publisher refuses such a layout instead
@@ -150,12 +151,9 @@ class EditCommand(Struct, frozen=True):
         except CommitRefusedError as error:
             print_plan(ChangePlan(error.checked))
             ending = EDIT_REFUSED if edited.resolve()[1] else "this edit is refused, so it is not deployed"
-            click.echo(f"{ending}\nit stays in your working tree until you complete or undo it: git status")
-        except click.Abort:
-            click.echo(f"\n{_KEPT}", err=True)
-            raise
+            click.echo(f"{ending}; it stays in your working tree until you complete or undo it: git status")
         except DeclinedError:
-            click.echo(f"{_KEPT}\n{next_step(edited, ())}")
+            click.echo(next_step(edited, ()))
         else:
             self.options.sync = not self.options.pr
             self._finish(base, change, {}, may_undo=False)

@@ -64,6 +64,9 @@ def _begin_login(arguments: Sequence[str]) -> None:
     deploys = "--sync" in arguments or adds or arguments[:1] in (["release"], ["sync"])
     if not deploys or {"-h", "--help"}.intersection(arguments):
         return
+    from gitmesh.app.log import if_interrupted
+
+    if_interrupted("nothing was deployed")  # for the time that the command takes to load
     words = [part for each in arguments for part in each.split("=", 1)]
     repo = dict(pairwise(words)).get("--repo")
     with suppress(OSError, ValueError):  # the command reports these

@@ -8,7 +8,11 @@ EXIT_INTERRUPTED = 130
 
 
 def exit_interrupted() -> NoReturn:
-    print("interrupted", file=sys.stderr)
+    from gitmesh.app.log import interruption_effect  # imported late to keep an idle pull fast
+    from gitmesh.text.safe import safe
+
+    effect = safe(interruption_effect())
+    print(f"interrupted: {effect}" if effect else "interrupted", file=sys.stderr)
     sys.exit(EXIT_INTERRUPTED)
 
 

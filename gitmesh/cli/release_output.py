@@ -43,21 +43,21 @@ def finish_release(request: ReleaseRequest, released: ReleaseResult, form: str, 
         click.echo(json.dumps(to_builtins(document)))
         return outcome.exit_code
 
-    if released.added:
-        print_added(released.added, form, shown)
-    else:
-        click.echo(outcome.text)
     is_finished = outcome.exit_code == 0 and not released.pull_request
-    if released.image and (is_finished or released.pull_request):
-        print_lines(f"  {'image' if is_finished else 'proposed':<9} {released.image.partition('@')[0]}")
-    if is_finished and not released.added:
-        for address in released.addresses:
-            print_lines(f"  {'address':<9} {address}")
     for warning in released.warnings:  # the build's output has pushed them off the screen
         print_lines(f"warning: {warning}", err=True)
     folder = request.service.folder
     if not (is_finished or Path.cwd().is_relative_to(folder) or remembered_meshes(Path()) == [folder]):
         print_lines(f"other commands run in the mesh's clone: cd {shlex.quote(str(folder))}", err=True)
+    if released.image and (is_finished or released.pull_request):
+        print_lines(f"{'image' if is_finished else 'proposed'}: {released.image.partition('@')[0]}")
+    if released.added:
+        print_added(released.added, form, shown)
+        return outcome.exit_code
+    for address in released.addresses if is_finished else ():
+        if address not in outcome.text:
+            print_lines(f"address: {address}")
+    click.echo(outcome.text)
     return outcome.exit_code
 
 

@@ -45,6 +45,7 @@ def test_whole_sync_awaits_a_preview_but_survives_its_failure():
 
 def test_the_verdict_of_a_successful_sync_names_a_broken_preview(monkeypatch, tmp_path):
     monkeypatch.setattr(sync, "sync_mesh", lambda *_: verdict_on(ENDED))
+    monkeypatch.setattr(sync, "unpublished_work", lambda _: "")
     output = sync.sync_with_progress(tmp_path, (), 1)
     assert output.exit_code == 0
     assert PREVIEW in output.text.splitlines()[-1]

@@ -11,7 +11,7 @@ from gitmesh.assess.service_facts import ServiceFacts
 from gitmesh.assess.serving import serving_versions
 from gitmesh.assess.status import Use
 from gitmesh.assess.verdict import ChangeState, Outcome, judge
-from gitmesh.cli.output.sync import describe_verdict
+from gitmesh.cli.output.sync import delay_hints
 from gitmesh.core.model.backup import BackupReport, BackupStatus
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity, with_start_times
 from gitmesh.core.model.frozen_text import format_failed_job
@@ -425,6 +425,5 @@ def test_outcome_of_a_removal_claims_nothing_about_other_services():
 
 def test_verdict_suggests_a_command_for_the_delaying_service():
     paused = Condition("db@athens", Reason.ASSIGNMENT_PAUSED, "", Severity.PAUSED)
-    assert describe_verdict(Outcome.TIMED_OUT, [paused, STARTING]).endswith("gitmesh logs web@athens")
-    assert describe_verdict(Outcome.INCOMPLETE, [STARTING, paused]).endswith("gitmesh resume db@athens")
-    assert "gitmesh sync web\n" in describe_verdict(Outcome.TIMED_OUT, [STARTING], ["web"])
+    assert delay_hints(Outcome.TIMED_OUT, [paused, STARTING])[0].endswith("gitmesh logs web@athens")
+    assert delay_hints(Outcome.INCOMPLETE, [STARTING, paused])[0].endswith("gitmesh resume db@athens")

@@ -33,7 +33,7 @@ from gitmesh.app.images.bundled import (
     untested_notes,
     update_notes,
 )
-from gitmesh.app.log import warn
+from gitmesh.app.log import if_interrupted, warn
 from gitmesh.app.nodes.proxy_setup import proxy_instructions
 from gitmesh.app.nodes.site import Site, first_login, read_secret
 from gitmesh.app.publish.base import Base, prepare_clone
@@ -55,6 +55,8 @@ from gitmesh.trust.secret import Secret
 
 _ModuleChanges = Callable[[Checkout], Changes]
 """A function that returns what a request's image and its options would change in an existing module."""
+
+_CONTINUES = "the change is pushed and the deployment continues; to resume waiting"
 
 
 class AddRequest(Struct, frozen=True, kw_only=True):
@@ -113,9 +115,6 @@ class AddListener(DraftListener, Protocol):
 
     def waiting(self, reason: str) -> None:
         """Report a new reason why the service is not ready."""
-
-    def wait_interrupted(self, resume: str) -> None:
-        """Report that Ctrl-C stopped the wait, which the command `resume` continues."""
 
 
 def add_service(
@@ -400,11 +399,8 @@ def _wait_until_running(request: AddRequest, after: Checkout, node: str, listene
     minutes = request.wait_minutes
     id_, resolution = f"{request.name}@{node}", after.resolve()[0]
     site, again = Site.of(resolution, id_), f"gitmesh add {request.name} --node {node}"
-    try:
-        visit = await_service(after, id_, site, minutes, listener.waiting)
-    except KeyboardInterrupt:
-        listener.wait_interrupted(again)
-        raise
+    if_interrupted(f"{_CONTINUES}: {again}")
+    visit = await_service(after, id_, site, minutes, listener.waiting)
     if visit is None:
         return _approval_result(id_, again)
     if site is None:
@@ -424,11 +420,8 @@ def _wait_until_running(request: AddRequest, after: Checkout, node: str, listene
 def _test_alerts(request: AddRequest, after: Checkout, node: str, listener: AddListener) -> AddResult:
     """Wait for the pushed alerts service, and return the result of its test message."""
     id_, again = f"{request.name}@{node}", f"gitmesh add {request.name} --node {node}"
-    try:
-        notes = await_test_message(after, id_, request.wait_minutes, listener.waiting)
-    except KeyboardInterrupt:
-        listener.wait_interrupted(again)
-        raise
+    if_interrupted(f"{_CONTINUES}: {again}")
+    notes = await_test_message(after, id_, request.wait_minutes, listener.waiting)
     if notes is None:
         return _approval_result(id_, again)
     return AddResult(result="running", assignment=id_, notes=notes)

@@ -43,7 +43,7 @@ from gitmesh.text.safe import safe
 Changes = Mapping[str, bytes | None]
 """The new content of each file by path. None removes the file."""
 AS_SECRET = f"{AS_HANDED}, and supply it with `gitmesh hand`"
-EDIT_REFUSED = "the mesh does not resolve with this edit, so it is not deployed"
+EDIT_REFUSED = "the mesh is invalid with this edit, so it is not deployed"
 COMMIT_AND_SYNC = "gitmesh sync --commit"
 
 
@@ -175,12 +175,13 @@ def can_publish(checkout: Checkout) -> bool:
 
 
 def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
-    """Return the "next:" line after an edit: fix or deploy it, or commit it if this clone cannot deploy."""
+    """Return the last line of an edit, with how to fix or deploy it, or else how to commit it."""
     folder = after.folder
     is_elsewhere = not Path.cwd().is_relative_to(folder.resolve())
     start = f"next: cd {shlex.quote(str(folder))} && " if is_elsewhere else "next: "
     if after.resolve()[1]:
-        return f"{EDIT_REFUSED}\n{safe(start)}gitmesh check"
+        return safe(f"{EDIT_REFUSED}; {start}gitmesh check")
+    start = f"the edit is not deployed yet; {start}"
     if layout_problem(folder):
         return safe(f"{start}gitmesh check")
     if can_publish(after):

@@ -17,7 +17,7 @@ from gitmesh.catalogue.bundled import module_path, release_files
 from gitmesh.composefile.secrets.affixes import AmbiguousAffixError, find_affixes, strip_affixes
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import has_embedded_secret
-from gitmesh.core.model.ids import NAME, module_of
+from gitmesh.core.model.ids import NAME, assignment_of, module_of
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.bindings import ResolvedSecret
 from gitmesh.core.resolve.handed_values import why_unwritable
@@ -69,7 +69,7 @@ def hand_secret(
     path = f"handed/{name}.yaml"
     changes = {path: _encrypt(name, value, to), **_repair_sops_rules(checkout, root)}
     _check_embedded_is_text(checkout.with_files(changes), value, readers)
-    reader_names = ", ".join(readers) or "no service yet"
+    reader_names = ", ".join(dict.fromkeys(map(assignment_of, readers))) or "no service yet"
     notes = (
         f"used by {reader_names}; encrypted for the vault on {root.roles.vault.node} and {len(to) - 1} "
         f"recovery key{'s' * (len(to) != 2)}",
@@ -79,7 +79,6 @@ def hand_secret(
         *_replacement_warnings(checkout, readers),
         *exposed_input_warnings(checkout, [file] if file else []),
         *left_out,
-        "the vault reads the value after the next deploy",
     )
     return MeshEdit(checkout, changes, sorted(readers), notes)
 

@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from gitmesh.app.edits.save_edits import Changes, changes_between, is_dry_run, stop_if_dry_run
 from gitmesh.app.errors import CommandError
-from gitmesh.app.log import warn
+from gitmesh.app.log import if_interrupted, warn
 from gitmesh.app.publish.base import Base, unrelated_commits_error
 from gitmesh.app.publish.commit_check import CommitRefusedError, check_commit, check_files, new_warnings
 from gitmesh.app.publish.committed_change import CommittedChange
@@ -30,6 +30,7 @@ from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_outpu
 from gitmesh.fsops import RootDir
 from gitmesh.repo.git.approved_commit import approved_commit, fetch_deployed
 
+_CONTINUES = "what was pushed is on main, and its deployment continues"
 _PUSH_ATTEMPTS = 5
 _PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
 """Matches a push to a protected branch being rejected by GitHub, GitLab, Gitea or Forgejo."""
@@ -120,6 +121,7 @@ def publish(base: Base, change: MeshChange) -> PushedBranch | None:
     """
     clone, change = base.clone, review_change(base, change)
     if _is_on_origin(base, change):
+        if_interrupted(_CONTINUES)
         return None
     require_separable(base, change)
     check_files(base, change.files)
@@ -127,6 +129,7 @@ def publish(base: Base, change: MeshChange) -> PushedBranch | None:
         scratch = Scratch(clone, worktree, base.start)
         scratch.commit(change.message, change.files)
         branch, link = _push_with_retries(base, scratch, change)
+        if_interrupted(_CONTINUES if branch == "main" else f"nothing is deployed until {branch} is merged")
         commit = scratch.head
 
     discard_own_files(clone, change)
@@ -276,6 +279,7 @@ def _pushed_equivalent(clone: OperatorClone, branch: str, commit: str) -> str:
 
 def _push(clone: OperatorClone, commit: str, branch: str) -> str | None:
     """Push by commit ID, because the operator may add commits to a branch at any time."""
+    if_interrupted(f"the push to {branch} may have succeeded; try: gitmesh status")
     done = clone.run_git("push", "--quiet", "origin", f"{commit}:refs/heads/{branch}")
     if done.returncode:
         error = _OvertakenError if "(fetch first)" in done.stderr else PushFailedError

@@ -29,7 +29,7 @@ from gitmesh.app.errors import CommandError, UsageError, install_command
 from gitmesh.app.images.bundled import update_notes
 from gitmesh.app.images.registry_logins import with_logins
 from gitmesh.app.images.updates import look_up_images, open_for_images, updated_definitions
-from gitmesh.app.log import warn
+from gitmesh.app.log import if_interrupted, warn
 from gitmesh.app.nodes.site import Site
 from gitmesh.app.publish.base import Base, prepare_clone
 from gitmesh.app.publish.commit_check import refuse_credentials
@@ -98,6 +98,7 @@ def release_source(request: ReleaseRequest, listener: AddListener) -> ReleaseRes
     """Decide, check, build, push and publish. The mesh changes only after the push. Raises CommandError."""
     service, clone = request.service, OperatorClone(request.service.folder)
     require_real_mesh(service.folder, "release")
+    if_interrupted("nothing was deployed")
     check_options(request.image_options)
     engine = find_engine(request.engine)
     base, head = _update_clone(clone, request)
@@ -411,6 +412,7 @@ class _Release(Struct, frozen=True):
         )
         added = add_service(request, self.listener, self.request.prompter)
         if added.result == "running":
+            if_interrupted(f"{id_} is deployed, but the release is not")
             return None
         steps = ["gitmesh approve"] * (added.result == "awaits-approval")
         return replace(added, next=[*steps, "gitmesh release …  # the same command, once the registry runs"])

@@ -20,7 +20,7 @@ from gitmesh.assess.overview import Overview
 from gitmesh.assess.verdict import FINAL_GAPS, ChangeState, ChangeVerdict, Outcome
 from gitmesh.core.model.condition import Severity
 from gitmesh.report.screen import PIPE, Screen
-from gitmesh.report.status.mesh import render
+from gitmesh.report.status.mesh import attention_lines
 from gitmesh.report.status.verdict import closing_lines, gap_lines, stage_lines
 from gitmesh.text.safe import safe
 
@@ -78,16 +78,26 @@ def final_overview(verdict: ChangeVerdict, repo: Path | None) -> Overview:
     return with_tried_rollbacks(overview, verdict.status, repo)
 
 
-def describe_wait(
-    verdict: ChangeVerdict, repo: Path | None, screen: Screen = PIPE, overview: Overview | None = None
-) -> str:
-    """Return the final status, what remains, and the caveats."""
+def describe_wait(verdict: ChangeVerdict, repo: Path | None) -> str:
+    """Return the problems, what remains, and the caveats."""
+    return "\n".join(problem_lines(verdict, final_overview(verdict, repo), repo))
+
+
+def problem_lines(
+    verdict: ChangeVerdict,
+    overview: Overview,
+    repo: Path | None,
+    screen: Screen = PIPE,
+    *,
+    serving: bool = True,
+) -> list[str]:
+    """Return what needs attention after a wait, and if `serving`, the services that run another version."""
     if verdict.gaps_of(GapKind.REPLACED):  # the status is that of another change
-        return "\n".join(map(safe, gap_lines(verdict)))
+        return list(map(safe, gap_lines(verdict)))
     is_logged = bool(os.environ.get("CI"))  # a job's log may be public, and belong to another repository
-    overview = overview or final_overview(verdict, repo)
-    status = render(overview, ssh_prefix_lookup(repo), excerpts=not is_logged, screen=screen)
-    return "\n".join([status, *map(safe, closing_lines(verdict))])
+    ssh = ssh_prefix_lookup(repo)
+    problems = attention_lines(overview, ssh, screen, excerpts=not is_logged, is_done=verdict.is_done)
+    return [*problems, *map(safe, closing_lines(verdict, serving=serving))]
 
 
 def _ends_wait(verdict: ChangeVerdict, seconds: float, polling: Polling) -> bool:

@@ -8,6 +8,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.checks.edited_tags import describe_edited_tag
+from gitmesh.app.edits.save_edits import COMMIT_AND_SYNC
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.site import Site, expect_sites
@@ -19,7 +20,7 @@ from gitmesh.app.status.query import expiry_error, filter_status, status_errors
 from gitmesh.app.waiting.await_deployment import await_deployment
 from gitmesh.app.waiting.pushed_change import sites_of, tolerating_earlier_failures, with_commit
 from gitmesh.app.waiting.sync_rounds import Polling
-from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.checkout import Checkout, find_mesh_folder, open_mesh
 from gitmesh.app.workspace.clone_layout import warn_about_layout
 from gitmesh.app.workspace.git_advice import PULL, local_rewrite_error, require_current_history
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted, last_seen_commit
@@ -32,6 +33,9 @@ from gitmesh.assess.verdict import ChangeState, ChangeVerdict
 from gitmesh.core.model.condition import MAIN
 from gitmesh.core.model.ids import module_of
 from gitmesh.text.safe import safe
+from gitmesh.text.wording import join_with_and
+
+_LISTED_FILES = 2
 
 
 class SyncRequest(Struct, frozen=True, kw_only=True):
@@ -118,15 +122,22 @@ def _warn_about_edited_tags(status: MeshStatus, checkout: Checkout) -> None:
             warn(f"warning: {problem}\n  try: gitmesh image pin {module}")
 
 
-def _check_pushed(folder: Path) -> None:
-    """Raise `CommandError` for unpushed commits on main, and warn about other work that origin lacks."""
-    warn_about_layout(folder)
+def unpublished_work(repo: Path | None) -> str:
+    """Return a clause about the clone's work that a sync does not deploy, or ""."""
+    folder = find_mesh_folder(repo, None)
+    paths = sorted(uncommitted_mesh_files(OperatorClone(folder))) if has_uncommitted(folder) else []
+    edits = f"your uncommitted edits to {join_with_and(paths, _LISTED_FILES)}" if paths else ""
     if git_output(folder, "rev-list", "-1", "origin/main..HEAD", "--"):
-        if git_output(folder, "branch", "--show-current") == MAIN:
-            raise _unpushed_error(folder)
-        warn("warning: only origin's main is deployed, not the commits on this branch")
-    if has_uncommitted(folder) and uncommitted_mesh_files(OperatorClone(folder)):
-        warn("warning: this clone has uncommitted changes, which are not deployed")
+        return f"{join_with_and(filter(None, (edits, 'the commits on this branch')))} are not deployed"
+    return edits and f"{edits} are not deployed until you run `{COMMIT_AND_SYNC}`"
+
+
+def _check_pushed(folder: Path) -> None:
+    """Raise `CommandError` for unpushed commits on main."""
+    warn_about_layout(folder)
+    is_ahead = git_output(folder, "rev-list", "-1", "origin/main..HEAD", "--")
+    if is_ahead and git_output(folder, "branch", "--show-current") == MAIN:
+        raise _unpushed_error(folder)
 
 
 def _unpushed_error(folder: Path) -> CommandError:

@@ -15,6 +15,7 @@ from gitmesh.app.add.image_request import ImageOptions, ImageRequest
 from gitmesh.app.add.run import AddRequest, add_service, mark_password_shown
 from gitmesh.app.edits.assign import AssignOptions
 from gitmesh.app.errors import UsageError
+from gitmesh.app.log import if_interrupted
 from gitmesh.app.names import with_node
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.catalogue.listing import Entry, list_entries
@@ -158,6 +159,7 @@ def add(
         listener = TerminalAddListener(yes=yes, interactive=interactive, err=form == "json")
         prompters = (TerminalPrompter(), TerminalAlertPrompter()) if interactive else (None, None)
         image_prompter = TerminalImagePrompter(yes) if interactive else None
+        if_interrupted("nothing was deployed")
         added = add_service(request, listener, *prompters, image_prompter=image_prompter)
         print_added(added, form, listener.shown)
         mark_password_shown(request, added)

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 import click
 
 from gitmesh.app.edits.save_edits import MeshEdit, next_step, save_edit
+from gitmesh.app.workspace.local_git import has_uncommitted
 from gitmesh.cli.output.commit_hints import is_proposing, is_syncing, print_commit_hint
 from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.refusals import refusals_text
@@ -27,7 +28,8 @@ def save_and_print(edit: MeshEdit, form: str, extra_json: Mapping[str, Json] | N
             click.echo(f"{'removed' if action == 'removed' else 'wrote'} {path}")
         elif not saved.written:
             click.echo(f"{path} is already up to date; nothing was written")
-    if not saved.written:
+    # An earlier run may have left the same edit uncommitted.
+    if not (saved.written or (saved.actions and has_uncommitted(saved.after.folder, *dict(saved.actions)))):
         return
     for note in saved.notes:
         click.echo(f"  {note}")

@@ -11,6 +11,7 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
+from gitmesh.app.log import if_interrupted
 from gitmesh.app.publish.commit_check import CommitRefusedError
 from gitmesh.app.publish.edit_scope import EditScope, affected_services, publish_all_changes
 from gitmesh.app.publish.pull_requests import PushedBranch
@@ -33,6 +34,7 @@ _MAY_CONCERN_OTHERS = (Outcome.FAILED, Outcome.INCOMPLETE, Outcome.TIMED_OUT)
 
 def publish_and_sync(repo: Path | None, form: str, names: Sequence[str], minutes: int) -> SyncOutput:
     """Publish all of the clone's changes, and wait for them unless they await a merge. Exit if refused."""
+    if_interrupted("nothing was deployed")
     clone = OperatorClone(open_settings(repo).folder)
     try:
         paths, proposal = publish_all_changes(clone, pull_request=change_options().pr)
@@ -87,6 +89,7 @@ def _describe_own_change(own: SyncOutput, services: Sequence[str]) -> str:
 def awaiting_merge(clone: OperatorClone, proposal: PushedBranch) -> SyncOutput:
     """Return the outcome of a sync that ended with a pull request."""
     switch = "" if clone.branch() == "main" else f"{switch_to_main_command(clone.folder)} && "
-    lines = [*proposal.describe().splitlines(), f"next: {switch}{PULL} && gitmesh sync  # once merged"]
+    ending = f"the change is not deployed until it is merged; after that: {switch}{PULL} && gitmesh sync"
+    lines = [*proposal.describe().splitlines(), ending]
     document = {"v": 1, "result": "awaits-merge", "pull_request": to_builtins(proposal)}
     return SyncOutput("\n".join(map(safe, lines)), document, _EXIT_AWAITS_MERGE)

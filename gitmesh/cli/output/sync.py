@@ -6,16 +6,16 @@ import shlex
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
-import click
 from msgspec import Struct, to_builtins
 
-from gitmesh.app.waiting.await_deployment import describe_wait, final_overview
+from gitmesh.app.log import if_interrupted, warn
+from gitmesh.app.waiting.await_deployment import final_overview, problem_lines
 from gitmesh.app.waiting.pushed_change import REVIEW_LATER_COMMITS
-from gitmesh.app.waiting.sync import SyncRequest, sync_mesh
+from gitmesh.app.waiting.sync import SyncRequest, sync_mesh, unpublished_work
 from gitmesh.assess.causes import preview_of
 from gitmesh.assess.expectation import SiteAnswer
 from gitmesh.assess.gaps import Gap, GapKind
-from gitmesh.assess.serving import serving_versions
+from gitmesh.assess.serving import serving_lines, serving_versions
 from gitmesh.assess.status import STOPPED
 from gitmesh.assess.verdict import ChangeState, ChangeVerdict, Outcome
 from gitmesh.cli.output.given_options import change_options
@@ -26,20 +26,21 @@ from gitmesh.core.model.format_versions import V0_7, can_read
 from gitmesh.report.status.endings import edge_lines, revocation_lines
 from gitmesh.report.status.mesh import as_json
 from gitmesh.text.safe import safe
+from gitmesh.text.wording import join_with_and
 
-_VERDICTS = {
-    "paused": "main is deployed, and the node is paused",
-    "failed": "sync failed; see the problems above",
-    "refused": "main was refused, so the nodes keep the previous deployment",
-    "awaits-approval": "main is waiting for approval\n  try: gitmesh approve && gitmesh sync",
-    "incomplete": "main is not applied everywhere yet\n  try: gitmesh status --watch",
-    "timed-out": "the wait timed out, and the deployment continues\n  try: gitmesh sync",
+_UNFINISHED = {
+    Outcome.AWAITS_APPROVAL: (
+        "main is waiting for approval and is not deployed",
+        "approve && gitmesh sync",
+    ),
+    Outcome.INCOMPLETE: ("main is not applied everywhere yet", "status --watch"),
+    Outcome.TIMED_OUT: ("the wait timed out, and the deployment continues", "sync"),
 }
-_SERVICE_COMMANDS = {
-    (Outcome.INCOMPLETE, Reason.ASSIGNMENT_PAUSED): "resume",
-    (Outcome.TIMED_OUT, Reason.STARTING): "logs",
+_SERVICE_HINTS = {
+    (Outcome.INCOMPLETE, Reason.ASSIGNMENT_PAUSED): "to end the pause: gitmesh resume",
+    (Outcome.TIMED_OUT, Reason.STARTING): "to see why it is still starting: gitmesh logs",
 }
-_SUPERSEDED = f"this change was pushed, but a later commit has replaced it\n  try: {REVIEW_LATER_COMMITS}"
+_LISTED_SERVICES = 3
 _EXIT_CODES = {Outcome.HEALTHY: 0, Outcome.PAUSED: 0, Outcome.REFUSED: 3}
 
 
@@ -78,12 +79,12 @@ def sync_with_progress(
         only_serving=only_serving,
         awaits_reporting_nodes=change_options().reviews or change_options().is_patient,
     )
-    try:
-        verdict = sync_mesh(repo, request, minutes, command_progress().update)
-    except KeyboardInterrupt:
-        again = safe(shlex.join(["gitmesh", "sync", *(names or ())]))
-        click.echo(f"\nthe deployment continues\nto resume waiting: {again}", err=True)
-        raise
+    unpublished = unpublished_work(repo)
+    if unpublished and change_options().form == "json":
+        warn(safe(f"warning: {unpublished}"))
+    again = shlex.join(["gitmesh", "sync", *(names or ())])
+    if_interrupted(_sentence("the deployment continues", unpublished, f"to resume waiting: {again}"))
+    verdict = sync_mesh(repo, request, minutes, command_progress().update)
     overview = final_overview(verdict, repo)
     document = {
         "v": 1,
@@ -96,27 +97,70 @@ def sync_with_progress(
         "unreachable_sites": _unforwarded_sites(verdict),
         "unverified_sites": verdict.unverified,
     }
-    text = f"{describe_wait(verdict, repo, stdout_screen(), overview)}\n{_conclusion(verdict)}"
+    # If the change alters no service, no problem can be its own.
+    is_unrelated = verdict.is_done and not verdict.expected.healthy
+    problems = [] if is_unrelated else problem_lines(verdict, overview, repo, stdout_screen(), serving=False)
+    text = "\n".join([*problems, *map(safe, [*_remaining_steps(verdict), _last_line(verdict, unpublished)])])
     return SyncOutput(
         text, document, _EXIT_CODES.get(verdict.outcome, 1), verdict.gaps, verdict.status.commit
     )
 
 
-def _conclusion(verdict: ChangeVerdict) -> str:
+def _remaining_steps(verdict: ChangeVerdict) -> list[str]:
+    """Return the advice that precedes the last line."""
     if verdict.state is ChangeState.SUPERSEDED:
-        return _SUPERSEDED
-    remaining = [*revocation_lines(verdict), *edge_lines(verdict)] if verdict.is_deployed else []
-    if verdict.outcome is Outcome.HEALTHY:
-        headline = [_deployed(verdict)] if remaining else _describe_success(verdict)
-        return "\n".join(map(safe, [*headline, *remaining]))
-    if remaining and _has_only_absences(verdict):
-        return "\n".join(map(safe, [f"{_deployed(verdict)}, but not everything runs", *remaining]))
+        return []
+    lines = [*_absences(verdict), *delay_hints(verdict.outcome, verdict.selection.conditions)[:1]]
     if verdict.outcome is Outcome.FAILED and verdict.evidence.is_descendant:
-        remaining += [
-            "later commits are deployed too, and may be the cause",
-            f"  try: {REVIEW_LATER_COMMITS}",
-        ]
-    return "\n".join([_describe_failure(verdict), *map(safe, remaining)])
+        lines += ["later commits are deployed too, and may be the cause", f"  try: {REVIEW_LATER_COMMITS}"]
+    return lines
+
+
+def delay_hints(outcome: Outcome, conditions: Sequence[Condition]) -> list[str]:
+    """Return a command for each service that has delayed a sync."""
+    hints = ((_SERVICE_HINTS.get((outcome, each.reason)), each.subject) for each in conditions)
+    return [f"{hint} {shlex.quote(id_)}" for hint, id_ in hints if hint]
+
+
+def _absences(verdict: ChangeVerdict) -> list[str]:
+    return [*revocation_lines(verdict), *edge_lines(verdict)] if verdict.is_deployed else []
+
+
+def _last_line(verdict: ChangeVerdict, unpublished: str) -> str:
+    """Return what is deployed, what is not, and the next command."""
+    state, command = _conclusion(verdict)
+    is_own_status = verdict.expected.healthy and verdict.state is not ChangeState.SUPERSEDED
+    serving = serving_lines(verdict.overview.status) if is_own_status else ()
+    return _sentence(state, *serving, unpublished, command and f"try: {command}")
+
+
+def _sentence(*clauses: str) -> str:
+    return "; ".join(filter(None, clauses))
+
+
+def _conclusion(verdict: ChangeVerdict) -> tuple[str, str]:
+    """Return the state of the change, and the command that it calls for, if any."""
+    outcome, deployed = verdict.outcome, _deployed(verdict)
+    if verdict.state is ChangeState.SUPERSEDED:
+        return "this change was pushed, but a later commit has replaced it", REVIEW_LATER_COMMITS
+    if _absences(verdict) and outcome is Outcome.HEALTHY:
+        return deployed, ""
+    if _absences(verdict) and _has_only_absences(verdict):
+        return f"{deployed}, but not everything runs", ""
+    if outcome in _UNFINISHED:
+        state, command = _UNFINISHED[outcome]
+        return state, f"gitmesh {command} {shlex.join(verdict.expected.names)}".rstrip()
+    if outcome is Outcome.PAUSED:
+        return "main is deployed, and the node is paused", ""
+    if outcome is Outcome.REFUSED:
+        return "main was refused, so the nodes keep the previous deployment", ""
+    if outcome is Outcome.FAILED:
+        return _describe_failure(verdict)
+    if sites := _unforwarded_sites(verdict):
+        module, _, node = min(sites).partition("@")
+        command = f"gitmesh add {module} --node {node}  # checks again, and explains the proxy's setup"
+        return f"{deployed}, but not every site responds through your proxy", command
+    return _describe_success(verdict), ""
 
 
 def _deployed(verdict: ChangeVerdict) -> str:
@@ -132,42 +176,53 @@ def _has_only_absences(verdict: ChangeVerdict) -> bool:
     return all(each.subject in edges or each.reason is Reason.NODE_REVOKED for each in conditions)
 
 
-def _describe_failure(verdict: ChangeVerdict) -> str:
-    if verdict.outcome is Outcome.FAILED and (broken := verdict.gaps_of(GapKind.SITE_ERROR)):
-        id_ = safe(shlex.quote(broken[0].subject))
-        return f"main is deployed, but the site of {id_} fails\n  try: gitmesh logs {id_}"
+def _describe_failure(verdict: ChangeVerdict) -> tuple[str, str]:
+    if broken := verdict.gaps_of(GapKind.SITE_ERROR):
+        id_ = shlex.quote(broken[0].subject)
+        return f"main is deployed, but the site of {id_} fails", f"gitmesh logs {id_}"
+    if not verdict.is_deployed:
+        return "sync failed: main is not deployed", ""
     conditions = verdict.selection.conditions
     deployed_at = verdict.evidence.began if verdict.expected.commit else verdict.status.approved
-    text = describe_verdict(verdict.outcome, conditions, list(verdict.expected.names))
     is_older = all(0 < each.since < deployed_at and each.severity.needs_attention for each in conditions)
-    if verdict.outcome is Outcome.FAILED and verdict.is_deployed and conditions and is_older:
-        subjects = safe(", ".join(sorted({each.subject for each in conditions})))
-        text += f"\nmain is deployed, and the problems of {subjects} began earlier"
-    return text
+    if conditions and is_older:
+        subjects = ", ".join(sorted({each.subject for each in conditions}))
+        return f"sync failed: main is deployed, and the problems of {subjects} began earlier", ""
+    if any(serving_lines(verdict.overview.status)):  # the line goes on with what runs instead
+        return "sync failed", ""
+    return f"sync failed: {_deployed(verdict)}, but has the problems above", ""
 
 
-def _describe_success(verdict: ChangeVerdict) -> list[str]:
+def _describe_success(verdict: ChangeVerdict) -> str:
     deployed = _deployed(verdict)
     if not verdict.expected.healthy:
-        return ["the change is on main, and alters no service"]
-    if sites := _unforwarded_sites(verdict):
-        module, _, node = min(sites).partition("@")
-        return [
-            f"{deployed}, but not every site responds through your proxy",
-            f"  try: gitmesh add {module} --node {node}  # checks again, and explains the proxy's setup",
-        ]
+        return "the change is on main, and alters no service"
     if previews := {id_ for each in verdict.overview.causes if (id_ := preview_of(each, verdict.status))}:
-        return [f"{deployed}, but not every preview is healthy: {', '.join(sorted(previews))}"]
+        return f"{deployed}, but not every preview is healthy: {', '.join(sorted(previews))}"
     if earlier := ", ".join(sorted({each.condition.subject for each in verdict.selection.earlier})):
-        return [f"warning: the failure of {earlier} above predates this change", f"{deployed} and running"]
+        return f"{deployed} and running; the failure of {earlier} above predates this change"
     if verdict.expected.replaces_secret and not can_read(verdict.status.formats, V0_7):
-        return [f"{deployed}, but its secret is unverified: the vault confirms it only from format {V0_7}"]
+        return f"{deployed}, but its secret is unverified: the vault confirms it only from format {V0_7}"
     if verdict.unverified:
-        return [f"{deployed}, and its nodes report it healthy, but not every site is verified"]
+        return f"{deployed}, and its nodes report it healthy, but not every site is verified"
     states = {id_: state for node in verdict.selection.nodes for id_, state in node.assignments.items()}
     if verdict.expected.names and (stopped := [id_ for id_, state in states.items() if state == STOPPED]):
-        return [f"{deployed}; stopped until `gitmesh resume`: {', '.join(stopped)}"]
-    return [f"{deployed} and healthy"]
+        return f"{deployed}; stopped until `gitmesh resume`: {', '.join(stopped)}"
+    return _describe_healthy(verdict, states if verdict.expected.names else ())
+
+
+def _describe_healthy(verdict: ChangeVerdict, selected: Collection[str]) -> str:
+    """Name the services and their addresses, except for the providers that only serve them."""
+    status, expected = verdict.status, verdict.expected
+    ids = sorted({status.lead_of(id_) for id_ in selected} - {*expected.only_serving})
+    urls = [url for id_ in ids if id_ in status.services for url in status.services[id_].urls]
+    subject = f"{join_with_and(ids, _LISTED_SERVICES)} {'are' if ids[1:] else 'is'} deployed"
+    text = f"{subject if ids else _deployed(verdict)} and healthy"
+    if urls:
+        text += f" at {join_with_and(urls, _LISTED_SERVICES)}"
+    if expected.removed:
+        text += f"; removed: {join_with_and(sorted(expected.removed), _LISTED_SERVICES)}"
+    return text
 
 
 def _unforwarded_sites(verdict: ChangeVerdict) -> dict[str, str]:
@@ -178,14 +233,3 @@ def _unforwarded_sites(verdict: ChangeVerdict) -> dict[str, str]:
         for id_, each in probes
         if each.answer in (SiteAnswer.UNFORWARDED, SiteAnswer.REJECTED)
     }
-
-
-def describe_verdict(outcome: Outcome, conditions: Sequence[Condition], names: Sequence[str] = ()) -> str:
-    """Return the last lines of a sync, with a command for the first service that has delayed it."""
-    verdict = _VERDICTS[outcome]
-    if names and outcome in (Outcome.AWAITS_APPROVAL, Outcome.INCOMPLETE, Outcome.TIMED_OUT):
-        verdict += f" {safe(shlex.join(names))}"
-    for each in conditions:
-        if command := _SERVICE_COMMANDS.get((outcome, each.reason)):
-            return f"{verdict}\n  or: gitmesh {command} {safe(shlex.quote(each.subject))}"
-    return verdict

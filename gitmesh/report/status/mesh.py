@@ -141,18 +141,10 @@ def _summarised_cause_lines(
 
 
 def render(
-    overview: Overview,
-    ssh: Ssh | None = None,
-    *,
-    verbose: bool = False,
-    excerpts: bool | None = None,
-    screen: Screen = PIPE,
+    overview: Overview, ssh: Ssh | None = None, *, verbose: bool = False, screen: Screen = PIPE
 ) -> str:
-    """Render the overview as terminal-safe text (F6), wrapping commands for nodes in `ssh`.
-
-    Failed runs get their excerpt with `excerpts`, which by default is whether the overview is narrowed.
-    """
-    status, excerpts = overview.status, overview.narrowed if excerpts is None else excerpts
+    """Render the overview as terminal-safe text (F6), wrapping commands for nodes in `ssh`."""
+    status, excerpts = overview.status, overview.narrowed
     every_cause = (
         line
         for each in overview.causes
@@ -166,9 +158,7 @@ def render(
     for warning in status.warnings:
         if warning not in status.redundant_warnings:
             notes += _labelled("warning", warning, screen)
-    for each in health_warnings(status):
-        notes += _labelled("warning", each.text, screen)
-        notes.append(f"{_INDENT}try: {safe(hint_with_ssh(each.hint, ssh))}")
+    notes += _health_warning_lines(status, ssh, screen)
     for note in image_notes(status):
         notes += _labelled("note", note, screen)
     details = list(screen.wrap(_deploy_line(overview), indent=2))
@@ -191,6 +181,32 @@ def render(
     scope = " (selected services)" if overview.narrowed else ""
     headline = list(screen.wrap(overview.summary, f"{status.mesh}{scope}: "))
     return "\n\n".join("\n".join(part) for part in (headline, causes, notes, details) if part) + "\n"
+
+
+def attention_lines(
+    overview: Overview, ssh: Ssh | None, screen: Screen, *, excerpts: bool, is_done: bool
+) -> Iterator[str]:
+    """Yield the part of the status that a wait ends with: its causes, and what the change may have added."""
+    status = overview.status
+    for each in overview.impaired:
+        yield from screen.wrap(each.headline)
+    yield from _summarised_cause_lines(overview, ssh, screen, excerpts=excerpts)
+    # These warnings follow from main's trust roots and revocations, unlike those about expiries.
+    services = [id_ for node in status.nodes for id_ in node.assignments]
+    for warning in status.unpublished:
+        is_selected = not overview.narrowed or any(id_ in warning for id_ in services)
+        if is_selected and warning not in status.redundant_warnings:
+            yield from _labelled("warning", warning, screen)
+    if not is_done:  # a full disk may be the cause
+        yield from _health_warning_lines(status, ssh, screen)
+    for note in _note_lines(status.nodes) if overview.narrowed else ():
+        yield from _labelled("note", note, screen)
+
+
+def _health_warning_lines(status: MeshStatus, ssh: Ssh | None, screen: Screen) -> Iterator[str]:
+    for each in health_warnings(status):
+        yield from _labelled("warning", each.text, screen)
+        yield f"{_INDENT}try: {safe(hint_with_ssh(each.hint, ssh))}"
 
 
 def unpublished_lines(edits: Sequence[str], command: str, screen: Screen) -> list[str]:

@@ -102,19 +102,20 @@ def stage_lines(verdict: ChangeVerdict, lasting: Collection[Cause], *, folds: bo
     yield from _vault_notes(verdict)
 
 
-def closing_lines(verdict: ChangeVerdict) -> list[str]:
+def closing_lines(verdict: ChangeVerdict, *, serving: bool = True) -> list[str]:
     """Return what the final status does not show: the remaining gaps, then the caveats."""
-    return [*gap_lines(verdict), *_vault_notes(verdict), *caveat_lines(verdict)]
+    return [*gap_lines(verdict), *_vault_notes(verdict), *caveat_lines(verdict, serving=serving)]
 
 
 def gap_lines(verdict: ChangeVerdict) -> list[str]:
     return [] if verdict.is_done else list(dict.fromkeys(map(_describe_gap, _unexplained(verdict))))
 
 
-def caveat_lines(verdict: ChangeVerdict) -> list[str]:
+def caveat_lines(verdict: ChangeVerdict, *, serving: bool = True) -> list[str]:
     """Return lines for unreachable nodes, services that run another version, and unverified sites."""
     nodes = [f"unreachable: {node}: {error}" for node, error in sorted(verdict.evidence.unreachable.items())]
-    return [*nodes, *serving_lines(verdict.overview.status), *unverified_lines(verdict)]
+    versions = serving_lines(verdict.overview.status) if serving else ()
+    return [*nodes, *versions, *unverified_lines(verdict)]
 
 
 def unverified_lines(verdict: ChangeVerdict) -> list[str]:

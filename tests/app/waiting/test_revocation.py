@@ -38,7 +38,7 @@ def test_a_revocation_succeeds_if_only_a_replica_is_lost(tmp_path, monkeypatch, 
         ScriptedNodes(monkeypatch).report(report)
         done = gitmesh("node", "revoke", name, "--sync", "--wait=4", f"--repo={shop.world.mesh}")
         assert done.exit_code == code, done.output
-        assert done.stdout.splitlines()[-2] == f"  next: gitmesh {command}", done.output
+        assert done.stdout.splitlines()[-3] == f"  next: gitmesh {command}", done.output
         assert code or shop.token("delphi") != token
 
 

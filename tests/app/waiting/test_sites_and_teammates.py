@@ -18,7 +18,9 @@ from gitmesh.app.waiting.await_service import await_service
 from gitmesh.app.waiting.pushed_change import replaced_edits, sites_of
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assess.expectation import SiteAnswer
+from gitmesh.assess.expiry import Expiry
 from gitmesh.assets import asset
+from gitmesh.cli.exits import exit_interrupted
 from gitmesh.core.model.behind_proxy import PROBE_HEADER, PROBE_OK
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
@@ -170,7 +172,62 @@ def test_a_stopped_service_is_not_called_healthy(change, nodes):
 @pytest.mark.parametrize(("path", "warns"), [("NOTES.md", False), ("assignments/sparta/shop.yaml", True)])
 def test_only_mesh_files_count_as_uncommitted(team, site, nodes, path, warns):
     write_mesh(team.mesh, {path: ""})
-    assert ("uncommitted" in gitmesh("sync", "shop", f"--repo={team.mesh}").stderr) is warns
+    words = ("sync", "shop", f"--repo={team.mesh}")
+    assert (path in gitmesh(*words).stdout.splitlines()[-1]) is warns
+    assert (path in gitmesh(*words, "--format=json").stderr) is warns
+
+
+def test_a_success_is_one_line_with_the_address_and_without_earlier_warnings(change, nodes):
+    reported = reports()
+    nodes.report(
+        replace(reported, expiries=[Expiry("root 1", reported.now + 60, "gitmesh trust renew", [99])])
+    )
+    *others, last = change(0, "text").splitlines()
+    assert SHOP in last and "deployed and healthy" in last and HOST in last
+    assert [line.split()[0] for line in others] == (
+        ["wrote"] if change.name == "set" else ["committed", "image:"]
+    )
+
+
+def test_a_failure_says_its_cause_once_and_ends_with_what_serves(change, nodes):
+    failure = failed(SHOP, Reason.ROLLED_BACK, message="CAUSE")
+    broken = {
+        "conditions": [failure],
+        "assignments": runs(SHOP, state="rolled-back"),
+        "why": {SHOP: ["CAUSE"]},
+    }
+    nodes.report(reports(athens=broken))
+    text = change(1, "text")
+    assert text.count("CAUSE") == text.count("previous version") == 1
+    assert text.splitlines()[-1].startswith("sync failed") and "previous version" in text.splitlines()[-1]
+
+
+def test_a_timeout_ends_with_the_command_that_resumes_the_wait(change, nodes):
+    nodes.report(reports(athens={"conditions": [waiting(SHOP, Reason.STARTING)]}))
+    assert change(1, "text").endswith(f"gitmesh sync {SHOP}\n")
+
+
+@pytest.mark.parametrize(
+    ("step", "effect"),
+    [
+        ("gitmesh.app.publish.publisher.check_commit", "nothing was deployed"),
+        ("gitmesh.app.publish.publisher.discard_own_files", "deployment continues"),
+        ("gitmesh.cli.output.sync.sync_mesh", f"gitmesh sync {SHOP}"),
+    ],
+)
+def test_an_interruption_says_what_is_deployed(change, monkeypatch, capsys, step, effect):
+    monkeypatch.setattr(step, Mock(side_effect=KeyboardInterrupt))
+    change(1, "text")
+    with pytest.raises(SystemExit):
+        exit_interrupted()
+    assert effect in capsys.readouterr().err.splitlines()[-1]
+
+
+@pytest.mark.parametrize("options", [["--yes"], ["--no-sync"], []])
+def test_an_edit_ends_by_saying_that_it_is_not_deployed_even_if_repeated(team, options):
+    for _ in range(2):
+        done = gitmesh("set", "shop", "title=Sale", *options, f"--repo={team.mesh}")
+        assert "not deployed" in done.stdout.splitlines()[-1]
 
 
 def test_an_edge_that_died_since_its_report_is_asked_again(team, site, nodes):

@@ -18,6 +18,7 @@ import jsonschema
 import pytest
 from click.testing import CliRunner, Result
 
+from gitmesh.app.log import interruption_effect
 from gitmesh.app.nodes.site import Site, first_login
 from gitmesh.app.remote.waker import Waker
 from gitmesh.app.workspace.checkout import open_mesh
@@ -171,7 +172,8 @@ def test_resumes_after_interrupt_and_suggests_ssh_host(mesh: World) -> None:
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Waker, "wait", interrupt)
-        assert "to resume waiting: gitmesh add notes" in add(mesh, *ADD_NOTES, code=1).stderr
+        add(mesh, *ADD_NOTES, code=1)
+    assert "to resume waiting: gitmesh add notes" in interruption_effect()
     commit = git(mesh.bare, "rev-parse", "main")
     parsed = add_json(mesh, "notes", "--on", "nowhere")
     assert parsed["password"] is None and "--on root@ADDRESS" in parsed["next"][0]

@@ -71,7 +71,7 @@ def test_pin_keeps_comments_and_prints_next_step(mesh: Path) -> None:
     done = gitmesh("pin", "gitea@athens", "database", "postgres@sparta")
     assert (done.exit_code, done.output) == (
         0,
-        f"wrote {GITEA}\nnext: gitmesh check\n",
+        f"wrote {GITEA}\nthe edit is not deployed yet; next: gitmesh check\n",
     )
     text = (mesh / GITEA).read_text()
     assert "# ask Ada before moving it\n" in text and "# public\n" in text
@@ -107,7 +107,7 @@ def test_unchanged_file_is_not_rewritten(mesh: Path) -> None:
 @pytest.mark.rule("B4")
 def test_choose_sets_mesh_wide_provider(mesh: Path) -> None:
     done = gitmesh("choose", "postgres-database", "postgres@delphi")
-    assert done.output == "wrote mesh.yaml\nnext: gitmesh check\n"
+    assert done.output == "wrote mesh.yaml\nthe edit is not deployed yet; next: gitmesh check\n"
     assert (mesh / "mesh.yaml").read_text().startswith("# ours\n")
     assert gitmesh("check").exit_code == 0
 
@@ -144,7 +144,7 @@ def test_a_value_set_and_unset_leaves_the_file_as_it_was(key: str, value: str, m
     done = gitmesh("set", "gitea@athens", key, "--unset")
     assert (done.exit_code, done.output) == (
         0,
-        f"wrote {GITEA}\nnext: gitmesh check\n",
+        f"wrote {GITEA}\nthe edit is not deployed yet; next: gitmesh check\n",
     )
     assert files(mesh) == before
 

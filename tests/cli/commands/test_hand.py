@@ -17,6 +17,7 @@ from click.testing import CliRunner, Result
 
 from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.cli.main import cli
+from gitmesh.core.model.ids import assignment_of
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
@@ -67,7 +68,7 @@ def decrypt_supplied(world: World, name: str = TOKEN, key: str = "etc/gitmesh/va
 def test_a_handed_value_reaches_its_node_from_commit_to_pull(world: World) -> None:
     done = hand(world, "gitea.internal", said=VALUE)
     assert done.exit_code == 0, done.output
-    assert f"wrote handed/{TOKEN}.yaml" in done.output and f"used by {TOKEN};" in done.output
+    assert f"wrote handed/{TOKEN}.yaml" in done.output and f"used by {assignment_of(TOKEN)};" in done.output
     assert done.output.count("gitmesh sync --commit") == 1
     assert "still to fix" not in done.output and "GMCANARY" not in done.output
     world.commit_push("handed over")
@@ -204,7 +205,7 @@ def test_unused_name_requires_new_option(world: World) -> None:
     assert done.exit_code == 2 and "is not a valid secret name" in done.output
     assert hand(world, "../escape", "--new", said=VALUE).exit_code == 2
     assert not (world.mesh / "handed").exists()
-    assert f"used by {TOKEN};" in hand(world, "relay", said=VALUE).output
+    assert f"used by {assignment_of(TOKEN)};" in hand(world, "relay", said=VALUE).output
     assert "used by no service yet" in hand(world, "another", "--new", said=VALUE).output
 
 
