@@ -2,7 +2,8 @@
 
 A line such as `# on athens` selects the machine for the following commands. Each machine has a home folder,
 and each node a root folder. `sudo` grants no privileges, and `gitmesh` gets `--root` if the command supports
-it. `--sync` and `sync --commit` push but do not wait, because the test runs the controller and the nodes.
+it. An operator's `deploy` gets a pseudo-terminal. Like `--sync`, it pushes but does not wait, because the
+test runs the controller and the nodes.
 """
 
 from __future__ import annotations
@@ -39,11 +40,17 @@ GITMESH = """\
 case $1 in genesis|enrol|pull|deploy|vault|restore)
     [ -n "$TEST_ROOT" ] && set -- "$@" --root "$TEST_ROOT"
 esac
-case " $* " in *" --sync "*|" sync --commit "*)
+case " $* " in *" --sync "*|" sync --commit "*|" deploy ")
     skip_wait='from gitmesh.cli.output import sync
 sync.sync_with_progress = lambda *_, **__: sync.SyncOutput("", dict(), 0);'
 esac
-exec "{python}" -c "${{skip_wait}}from gitmesh.cli.main import main; main()" "$@"
+program="${{skip_wait}}from gitmesh.cli.main import main; main()"
+if [ "$*" = deploy ]; then
+    on_terminal='import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))'
+    echo y | "{python}" -c "$on_terminal" "{python}" -c "$program" deploy
+    exit
+fi
+exec "{python}" -c "$program" "$@"
 """
 
 
@@ -239,6 +246,11 @@ def recipes() -> dict[str, list[str]]:
                 assert title not in found, f"two recipes have the heading {title!r}"
                 found[title] = blocks
     return found
+
+
+def as_script(block: str) -> str:
+    """Return a guide's commands for a shell without a terminal, as deploy-change.md tells scripts to."""
+    return re.sub(r"(?m)^gitmesh deploy$", "gitmesh sync --commit", block)
 
 
 def operator_fingerprint(path: Path) -> str:

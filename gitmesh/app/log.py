@@ -10,6 +10,7 @@ _handlers: list[WarningHandler] = []
 _tick_handlers: list[Callable[[], None]] = []
 _TICK_SECONDS = 1.0
 _interruption: list[str] = []
+_attendance_checks: list[Callable[[], bool]] = []
 
 
 def warn(message: str, details: Callable[[bool], str] | None = None) -> None:
@@ -41,6 +42,21 @@ def if_interrupted(effect: str) -> None:
 
 def interruption_effect() -> str:
     return "".join(_interruption)
+
+
+def is_attended() -> bool:
+    """Return whether a person reads the running command's text in a terminal."""
+    return bool(_attendance_checks) and _attendance_checks[-1]()
+
+
+@contextmanager
+def checking_attendance(check: Callable[[], bool]) -> Iterator[None]:
+    """Let `check` answer `is_attended` while the block runs."""
+    _attendance_checks.append(check)
+    try:
+        yield
+    finally:
+        _attendance_checks.remove(check)
 
 
 def announce_lock_wait(holder: str) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
+from gitmesh.assess.hint import controller_hint
 from gitmesh.text.wording import day_of
 
 DAY = 86400
@@ -17,7 +18,7 @@ class Expiry(Struct, frozen=True):
     """An item, described by `what`, that expires at the Unix time `at` and is renewed with `command`.
 
     `stages` are the warning times in seconds before expiry. `renewed` is the last renewal of an item that
-    should renew automatically.
+    should renew automatically. `controller` is set if the command runs there, and names its holder, if any.
     """
 
     what: str
@@ -25,6 +26,13 @@ class Expiry(Struct, frozen=True):
     command: str
     stages: Sequence[int] = ()
     renewed: int = 0
+    controller: str | None = None
+
+    @property
+    def advice(self) -> str:
+        return (
+            self.command if self.controller is None else str(controller_hint(self.command, self.controller))
+        )
 
     def reached_stages(self, now: int) -> tuple[int, ...]:
         """Return the warning stages that have started by `now`."""
@@ -32,7 +40,7 @@ class Expiry(Struct, frozen=True):
 
     def __str__(self) -> str:
         since = f", last renewed on {day_of(self.renewed)}," if self.renewed else ""
-        return f"{self.what}{since} expires on {day_of(self.at)}: {self.command}"
+        return f"{self.what}{since} expires on {day_of(self.at)}: {self.advice}"
 
 
 def stages_within(lifetime: int) -> tuple[int, ...]:

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Mesh
 
 
@@ -29,6 +30,11 @@ class Hint(Struct, frozen=True):
         where = f"as root on {self.node}" if self.as_root else f"on {self.node}"
         comment = ", ".join(filter(None, (self.node and where, self.remark)))
         return f"{self.command}  # {comment}" if comment else self.command
+
+
+def controller_hint(command: str, holder: str) -> Hint:
+    """Return `command` for the node of the controller's `holder`. CI and git hooks have no holder."""
+    return Hint(command, node_of(holder)) if holder else Hint(command, remark="on the controller")
 
 
 def drop_replica_command(lead: str, replicas: Iterable[str], node: str) -> str:

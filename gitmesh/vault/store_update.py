@@ -477,7 +477,8 @@ class StoreUpdate:
         digest, name = approved.handed_sha256, approved.handed
         if digest is None or name is None:
             self.contents.waits[secret] = (
-                "the approval does not specify the secret's file in handed/; run gitmesh deploy"
+                "the approval does not specify the secret's file in handed/; "
+                "run gitmesh deploy on the controller"
             )
             return
         if last is not None and last.source is not None:

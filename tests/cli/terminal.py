@@ -28,11 +28,17 @@ def _await_sleep(pid: int):
         time.sleep(0.01)
 
 
-def run_on_terminal(folder: Path, *arguments: str, question: bytes, given: bytes) -> tuple[int, str]:
-    """Run gitmesh on a pseudo-terminal, answer `question` with `given`, and return (code, output)."""
+def run_on_terminal(
+    folder: Path, *arguments: str, question: bytes = b"", given: bytes = b"", patches: str = ""
+) -> tuple[int, str]:
+    """Run gitmesh on a pseudo-terminal, answer `question` with `given`, and return (code, output).
+
+    `patches` is Python code that runs first. Without a `question`, any prompt reads the end of its input.
+    """
+    start = ["-c", f"{patches}\nfrom gitmesh.cli.main import main; main()"] if patches else ["-m", "gitmesh"]
     ours, theirs = pty.openpty()
     running = subprocess.Popen(
-        [sys.executable, "-m", "gitmesh", *arguments], cwd=folder, env={**os.environ, "PYTHONPATH": SOURCE},
+        [sys.executable, *start, *arguments], cwd=folder, env={**os.environ, "PYTHONPATH": SOURCE},
         stdin=theirs, stdout=theirs, stderr=theirs, start_new_session=True, preexec_fn=_take_terminal,
     )  # fmt: skip
     os.close(theirs)
@@ -42,7 +48,7 @@ def run_on_terminal(folder: Path, *arguments: str, question: bytes, given: bytes
             said += part
             if question in said and not typed:
                 _await_sleep(running.pid)
-                typed = os.write(ours, given) > 0
+                typed = os.write(ours, given or b"\x04") > 0
     os.close(ours)
     assert typed, said.decode()
     return running.wait(timeout=30), said.decode()

@@ -272,7 +272,7 @@ def test_recipe_has_its_documented_effect(house: RecipeRunner, title: str) -> No
                 set_outdated_password(house)
             # tests/lab/test_postgres_upgrade.py and tests/docs/test_administrator_recipes.py run these.
             if not re.search("pull --upgrade|hellas.redis|hellas.mariadb", block):
-                house.run(re.sub("(git push|--sync|sync --commit)\n", rf"\g<0>{AS_THE_HOOK}", block))
+                house.run(re.sub("(?m)(git push|--sync|^gitmesh deploy)\n", rf"\g<0>{AS_THE_HOOK}", block))
         RECIPE_CHECKS[title](house)
 
 

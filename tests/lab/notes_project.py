@@ -14,11 +14,11 @@ from tests.lab.image import Image
 from tests.lab.machine import Machine
 from tests.lab.registry import REGISTRY_ADDRESS, push_image
 from tests.real import PROJECT, require
-from tests.recipe_runner import sections
+from tests.recipe_runner import as_script, sections
 
 _GUIDE = "how-to/frameworks.md"
 _FILES = dict(re.findall(r"(?ms)^```\w+\n# [./]*(\S+)\n(.*?)^```", (PROJECT / "docs" / _GUIDE).read_text()))
-_BUILD_SCRIPT, DEPLOY_SCRIPT = sections(_GUIDE)["Deploy Django with a hand-written module"]
+_BUILD_SCRIPT, DEPLOY_SCRIPT = map(as_script, sections(_GUIDE)["Deploy Django with a hand-written module"])
 COMMANDS = sections("how-to/own-application.md")
 REPOSITORY = f"{REGISTRY_ADDRESS}/example/notes"
 _MODULE = re.sub(r"ghcr\.io|docker\.io", REGISTRY_ADDRESS, _FILES.pop("modules/notes/module.yaml"))

@@ -22,7 +22,7 @@ from typing import Any
 from gitmesh.app.keys.first_keys import first_root_digest
 from tests.images.local_registry import confine_skopeo, serving
 from tests.real import PROJECT, require
-from tests.recipe_runner import PLACES, RecipeRunner, split_by_machine
+from tests.recipe_runner import PLACES, RecipeRunner, as_script, split_by_machine
 from tests.trust.ssh_operators import operator
 from tests.world import NODES, World, git
 from tests.years.released import HERE, unpack
@@ -90,7 +90,7 @@ def _join_blocks(markdown: str) -> str:
         if script and "# on " in script and not lines.startswith("# on "):
             script += "# on your machine\n"
         script += lines if language == "sh" else "".join(re.findall(r"^\$ (.*\n)", lines, re.MULTILINE))
-    return script
+    return as_script(script)
 
 
 @dataclass

@@ -20,6 +20,7 @@ from gitmesh.app.edits.rename_edits import rename_in_files
 from gitmesh.app.edits.save_edits import MeshEdit
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.deploy_hints import publish_command
 from gitmesh.core.data.receipts import apply_receipts
 from gitmesh.core.data.writers import ReportedTransfers, writing_server
 from gitmesh.core.model.ids import module_of, node_of
@@ -179,6 +180,6 @@ def later_commands(service: LostService, record: Record) -> str:
                 if origin.where != move.targets[name].where:
                     verb = "pin" if origin.contract else "place"
                     commands.append(shlex.join(["gitmesh", verb, source, name, origin.where, "--no-sync"]))
-            commands.append("gitmesh sync --commit")
+            commands.append(publish_command())
             service = replace(service, target=source)
     return "; ".join([*commands, later_restore_command(service)])

@@ -24,6 +24,8 @@ from gitmesh.app.signals import handling_signals
 from gitmesh.app.workspace.behind_main import changes_on_branch
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.clone_layout import layout_problem
+from gitmesh.app.workspace.deploy_hints import COMMIT_AND_SYNC as COMMIT_AND_SYNC
+from gitmesh.app.workspace.deploy_hints import publish_command
 from gitmesh.app.workspace.git_advice import fetch_command
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
@@ -44,7 +46,6 @@ Changes = Mapping[str, bytes | None]
 """The new content of each file by path. None removes the file."""
 AS_SECRET = f"{AS_HANDED}, and supply it with `gitmesh hand`"
 EDIT_REFUSED = "the mesh is invalid with this edit, so it is not deployed"
-COMMIT_AND_SYNC = "gitmesh sync --commit"
 
 
 class WriteLog(Struct):
@@ -186,7 +187,7 @@ def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
         return safe(f"{start}gitmesh check")
     if can_publish(after):
         note = "  # opens a pull request if main is protected" if reviewed_forge(folder) else ""
-        return safe(f"{start}{COMMIT_AND_SYNC}{note}")
+        return safe(f"{start}{publish_command(enters_clone=True)}{note}")
     if not git_output(folder, "branch", "--show-current"):
         return safe(f"{start}gitmesh check")
     stage = stage_command(after, [path for path, action in actions if action == "added"])

@@ -126,4 +126,4 @@ def first_steps(checkout: Checkout, controller: str) -> Iterator[str]:
         yield "create the keys, and merge them in a pull request: gitmesh genesis --on root@HOST"
     if checkout.mesh.nodes[controller].keys is None:
         yield f"enrol the first node, and merge: gitmesh node add {controller} --on root@HOST --pr"
-    yield f"deploy once, which installs the controller's timer: sudo gitmesh deploy  # on {controller}"
+    yield f"deploy once, which installs the controller's timer: gitmesh deploy  # as root on {controller}"

@@ -12,6 +12,7 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.keys.approvals import invalid_deploy_error
 from gitmesh.app.log import announce_lock_wait, warn
 from gitmesh.app.workspace.checkout import find_enclosing_mesh
+from gitmesh.app.workspace.deploy_hints import COMMIT_AND_SYNC
 from gitmesh.app.workspace.origin import operator_access
 from gitmesh.assess.rollouts import RolloutProgress, rollout_progress
 from gitmesh.deploy.clock import is_clock_sync_pending
@@ -56,9 +57,11 @@ def load_controller(
     except NotEnrolledError as error:
         if not key.exists() and not (root / NODE_FILE).exists() and find_enclosing_mesh():
             raise CommandError(
-                "`deploy` runs on the controller, or with its --origin and --key\n"
+                "in a clone, `deploy` needs a terminal and takes no options; "
+                "the controller passes --origin and --key\n"
+                f"to publish your edits and wait for them: {COMMIT_AND_SYNC}\n"
                 "to build a Dockerfile and deploy its image: gitmesh release NAME DIRECTORY\n"
-                "to deploy from this clone, push your commits (or merge their pull request), then wait:",
+                "to wait for commits that are already pushed or merged:",
                 "gitmesh sync",
             ) from None
         raise CommandError(

@@ -161,7 +161,7 @@ gitmesh add MODULE --node NODE              # add a service: plan, commit and pu
 gitmesh node add NODE --on root@HOST        # add a machine, such as a fresh Debian server
 gitmesh check                               # validate the mesh and suggest fixes
 gitmesh plan                                # preview the changes on every node
-gitmesh sync --commit                       # deploy your edits now and wait for the result
+gitmesh deploy                              # deploy your edits (scripts and servers: `sync --commit`)
 gitmesh status                              # show running, waiting and failed services
 ```
 """

@@ -31,6 +31,7 @@ from gitmesh.app.remote.waker import START_NEW_PULL
 from gitmesh.app.times import DAY, read_time
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.deploy_hints import publish_command
 from gitmesh.app.workspace.local_git import remember_host
 from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.core.model.mesh import Json, Mesh, Node
@@ -268,7 +269,7 @@ def withdraw_pending_vault(checkout: Checkout, name: str) -> list[str]:
     root, notes = cancel_vault_move(checkout, name)
     if root:
         write_changes(checkout, root)
-        notes.append("deploy all the changes together: gitmesh sync --commit")
+        notes.append(f"deploy all the changes together: {publish_command()}")
     return notes
 
 

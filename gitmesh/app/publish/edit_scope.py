@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from gitmesh.app.checks.git_hints import mesh_files_among
 from gitmesh.app.edits.allowances import clear_spent_allowances
-from gitmesh.app.edits.save_edits import COMMIT_AND_SYNC, WriteLog
+from gitmesh.app.edits.save_edits import WriteLog
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.publish.base import Base, prepare_clone
@@ -18,6 +18,7 @@ from gitmesh.app.publish.publisher import MeshChange, as_edit, files_on_disk, pu
 from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.publish.titles import describe_edits, describe_new_images
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.deploy_hints import COMMIT_AND_SYNC
 from gitmesh.app.workspace.local_git import committed_bytes
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.ids import assignment_of, module_of

@@ -24,6 +24,7 @@ from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.roles.seats import CONTROLLER, GIT, find_holder
 from gitmesh.app.status.removed_backups import restore_remarks, unsaved_on_node
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.deploy_hints import publish_command
 from gitmesh.assess.hint import lost_node_command
 from gitmesh.assess.what_if import private_queues
 from gitmesh.core.declare.declarations import build_declarations
@@ -197,7 +198,7 @@ def _removal_commands(removal: Removal, id_: str) -> str:
             if binding.contract.keeps_content:
                 commands.append(f"gitmesh assign {consumer} --fresh {name}")
     if commands:
-        commands.append("gitmesh sync --commit")
+        commands.append(publish_command())
     commands.append(f"gitmesh remove {id_}")
     return " && ".join(commands)
 

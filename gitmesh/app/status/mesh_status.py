@@ -127,7 +127,7 @@ def status_of(
             exposed = _exposed_credentials(published, credentials)
         except (CommandError, VerificationError, RepoError, OSError) as error:
             warnings.append(f"could not check whether revoked credentials still work: {error}")
-    expiries = list(_expiries(head, newest))
+    expiries = list(_expiries(head, newest, published.record.holders.get("mesh-controller", "")))
     rotations = _rotations(published, nodes, {each.subject for each in exposed})
     active = [each for each in rotations if not awaits_resume(each, nodes, published.record)]
     # A stopped server accepts no login, and cannot remove one either.
@@ -141,7 +141,7 @@ def status_of(
         *(escalate_overdue(rotation_condition(each), now) for each in active),
     ]
     if expiry := first_expired(expiries, now):
-        message = f"has expired, so nodes keep running their last accepted deploy: {expiry.command}"
+        message = f"has expired, so nodes keep running their last accepted deploy: {expiry.advice}"
         conditions.append(Condition(expiry.what, Reason.EXPIRED, message, Severity.FAILED, expiry.at))
     images = next((each.images for each in nodes if vault and each.node == vault.node), ())
     status = MeshStatus(
@@ -286,7 +286,7 @@ def _rollouts(published: PublishedMesh) -> list[RolloutProgress]:
     return list(rollout_progress(deploy, published.record.assignments, reports, published.now))
 
 
-def _expiries(head: Head, newest: Root) -> Iterator[Expiry]:
+def _expiries(head: Head, newest: Root, controller: str) -> Iterator[Expiry]:
     """Yield the expiry of the `newest` trust root, the approval (if operators renew it) and the deploy."""
     life = newest.expires - newest.issued
     yield Expiry(
@@ -299,4 +299,4 @@ def _expiries(head: Head, newest: Root) -> Iterator[Expiry]:
     # Deployments are renewed daily, so at half their lifetime the controller has not run for days.
     life = deploy.expires - deploy.issued
     stages = (life // 2, life // 7)
-    yield Expiry(f"deploy {deploy.seq}", deploy.expires, "gitmesh deploy", stages, renewed=deploy.issued)
+    yield Expiry(f"deploy {deploy.seq}", deploy.expires, "gitmesh deploy", stages, deploy.issued, controller)

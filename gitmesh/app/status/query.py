@@ -133,7 +133,7 @@ def expiry_error(status: MeshStatus) -> StaleError:
     if not status.clock_warning:
         return StaleError(status.stale, command)
     return StaleError(
-        f"{status.stale}; {status.clock_warning}\n  if the clock is correct, run: {command}",
+        f"{status.stale}; {status.clock_warning}\n  if the clock is correct, run: {expiry and expiry.advice}",
         "sudo timedatectl set-ntp true",
     )
 

@@ -117,8 +117,8 @@ def approve(
     if minutes and complete and form != "json":
         # An operator who deploys manually would otherwise wait for nothing.
         notice = (
-            f"waiting up to {minutes} min for `gitmesh deploy` and the nodes; your signature is kept if you "
-            "press Ctrl-C"
+            f"waiting up to {minutes} min for the controller's `gitmesh deploy` and the nodes; your "
+            "signature is kept if you press Ctrl-C"
         )
         click.echo(notice, err=True)
     acknowledgements = (

@@ -1,4 +1,4 @@
-"""`gitmesh deploy`: run the controller from CI, a git hook or a timer."""
+"""`gitmesh deploy`: publish a clone's edits, or run the controller from CI, a git hook or a timer."""
 
 from __future__ import annotations
 
@@ -12,12 +12,15 @@ from itertools import groupby
 from pathlib import Path
 
 import click
+from click.core import ParameterSource
 from msgspec.structs import replace
 
 from gitmesh.app.ci import STATUS_TOKEN_VARIABLE
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.controller import load_controller, run_deploy, unfinished_rollouts
-from gitmesh.app.log import warn
+from gitmesh.app.log import is_attended, warn
+from gitmesh.app.workspace.checkout import find_enclosing_mesh
+from gitmesh.app.workspace.deploy_hints import is_workstation
 from gitmesh.assess.stages import describe_last_stage, stage_lines
 from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import credentials_option, format_option, restored_option, verbose_option
@@ -34,9 +37,7 @@ from gitmesh.text.wording import MANY_NODES, join_with_and, pluralize
 from gitmesh.trust.documents import node_ref, shard_ref
 
 
-@click.command(
-    epilog="Example: gitmesh deploy --origin ssh://git@git.example.org/hellas.git --key deploy.key"
-)
+@click.command(epilog="Example: gitmesh deploy")
 @root_option
 @click.option(
     "--origin", help="URL of the mesh repository. Default: the URL that this node was enrolled with."
@@ -78,9 +79,16 @@ def deploy(
     verbose: bool,
     form: str,
 ) -> None:
-    """Validate main and publish each node's desired state.
+    """Show the plan of your edits, ask, and deploy them.
 
-    If nothing has changed, nothing is published until a renewal is due, one day after the last deploy. If
+    In a clone on your workstation, run it in a terminal and without options. It commits and pushes all
+    changed mesh files and unpushed commits, or opens a pull request if main is protected, and waits until the
+    deployment is healthy. Without edits, it deploys main and waits. Scripts use `gitmesh sync --commit`,
+    which also has --yes, --pr and --dry-run.
+
+    On the controller's machine, or with any option, it is the controller's command, and pushes no edits. It
+    validates main and publishes each node's desired state. In CI or a git hook, pass --origin and --key. If
+    nothing has changed, nothing is published until a renewal is due, one day after the last deploy. If
     main is invalid, the last approved deployment is renewed and the exit code is 3.
 
     If operators approve changes, the command publishes the approval that they signed with `gitmesh approve`,
@@ -89,6 +97,11 @@ def deploy(
     During a rollout, or a release to replicas, a deploy releases the next stage once the current one is
     healthy. See `gitmesh help canary-rollout`.
     """
+    if _is_run_by_operator(root):
+        from gitmesh.cli.commands.sync import deploy_edits  # imported late, because the controller runs often
+
+        deploy_edits()
+        return
     with report_errors_as(form), _exit_if_left_to_ci():
         controller = load_controller(
             root, origin=origin, key=key, cache=cache, credentials=credentials, restored=restored
@@ -144,6 +157,14 @@ def deploy(
         raise CommandError(message, result.unheard.command)
     if poll:  # only after a success, so that a failed job stays failed until its cause is fixed
         poll.save(controller.cache, is_unfinished=result.rollout is not None or _awaits_feedback(controller))
+
+
+def _is_run_by_operator(root: Path) -> bool:
+    """Return whether a person runs the bare command in a clone, where the controller could only fail."""
+    context = click.get_current_context()
+    sources = {context.get_parameter_source(name) for name in context.params}
+    is_bare = sources == {ParameterSource.DEFAULT}
+    return is_bare and is_attended() and find_enclosing_mesh() is not None and is_workstation(root)
 
 
 @contextmanager

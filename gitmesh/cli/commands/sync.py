@@ -12,7 +12,7 @@ import click
 from gitmesh.cli import completers
 from gitmesh.cli.change_options import operation_options
 from gitmesh.cli.options import repo_option
-from gitmesh.cli.output.given_options import change_options
+from gitmesh.cli.output.given_options import META_KEY, ChangeOptions, change_options
 from gitmesh.cli.output.json_errors import report_errors_as
 
 
@@ -37,7 +37,10 @@ from gitmesh.cli.output.json_errors import report_errors_as
 def sync(names: Sequence[str], commit: bool, wait: int, repo: Path | None, form: str) -> None:
     """Deploy main now and wait until it is healthy.
 
-    Run it after a push or merge. It starts the controller and the pulls of the affected nodes over SSH, as
+    Run it after a push or merge. To publish your edits first, scripts add --commit, and people run `gitmesh
+    deploy`, which always shows the plan and asks.
+
+    It starts the controller and the pulls of the affected nodes over SSH, as
     root or with passwordless sudo. Nodes verify the deployment as usual. If SSH cannot reach a node, sync
     reports it and continues with the others. Ctrl-C stops only the wait.
 
@@ -47,6 +50,20 @@ def sync(names: Sequence[str], commit: bool, wait: int, repo: Path | None, form:
     Exits with 0 if everything is healthy, 3 if main is refused, 75 if the deployment has expired or fails
     verification, and otherwise 1.
     """
+    _sync(names, commit, wait, repo, form)
+
+
+def deploy_edits() -> None:
+    """Do what `sync --commit` does in a terminal, but show the plan and ask even without `ask-to-deploy`."""
+    from gitmesh.app.publish.publisher import reviewing
+    from gitmesh.cli.output.review import review
+
+    options = click.get_current_context().meta[META_KEY] = ChangeOptions(reviews=True)
+    with reviewing(review):
+        _sync((), commit=True, wait=options.wait, repo=None, form=options.form)
+
+
+def _sync(names: Sequence[str], commit: bool, wait: int, repo: Path | None, form: str) -> None:
     from gitmesh.cli.output.published import publish_and_sync
     from gitmesh.cli.output.sync import sync_with_progress
 

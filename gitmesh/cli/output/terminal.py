@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import contextmanager
 from typing import IO, Any
 
 import click
 
 from gitmesh.app.errors import CommandError, MeshNotFoundError, UsageError, expected_errors, hide_private_keys
-from gitmesh.app.log import handling_warnings
+from gitmesh.app.log import checking_attendance, handling_warnings
 from gitmesh.cli.options import repo_hint
 
 
@@ -27,9 +27,25 @@ def print_error(error: CommandError) -> None:
     """
     from gitmesh.text.safe import safe  # imported late to keep startup fast
 
-    fix = "" if error.command is None else f"\n  try: {error.command}"
+    command = error.command
+    if command and _has_terminal():
+        from gitmesh.app.workspace.deploy_hints import fix_for_terminal
+
+        command = fix_for_terminal(command)
+    fix = "" if command is None else f"\n  try: {command}"
     for line in f"{error.word}: {error.message}{fix}".split("\n"):
         click.echo(safe(line), err=True)
+
+
+def _has_terminal() -> bool:
+    from gitmesh.cli.output import prompts  # imported late to keep startup fast
+
+    return prompts.is_interactive()
+
+
+def _prints_text_to_terminal() -> bool:
+    context = click.get_current_context(silent=True)
+    return context is not None and context.params.get("form", "text") == "text" and _has_terminal()
 
 
 class CommandFailure(click.ClickException):
@@ -59,8 +75,9 @@ def command_errors() -> Iterator[None]:
         raise
 
 
-def printing_warnings() -> AbstractContextManager[None]:
-    """Print the application layer's warnings on standard error while the block runs."""
+@contextmanager
+def printing_warnings() -> Iterator[None]:
+    """Print the application layer's warnings on standard error, and tell it who reads its hints."""
     printed_details = False
 
     def print_warning(message: str, details: Callable[[bool], str] | None) -> None:
@@ -71,4 +88,5 @@ def printing_warnings() -> AbstractContextManager[None]:
             printed_details = True
             click.echo(details(supports_colour(sys.stderr)), err=True)
 
-    return handling_warnings(print_warning)
+    with handling_warnings(print_warning), checking_attendance(_prints_text_to_terminal):
+        yield

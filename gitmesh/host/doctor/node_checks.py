@@ -153,7 +153,9 @@ def check_remotes(context: DoctorContext) -> Iterator[Finding]:
             continue
         if name == "origin" and not refs:
             yield warning_finding(
-                name, f"{shown} is reachable, but nothing has been deployed yet", "gitmesh deploy"
+                name,
+                f"{shown} is reachable, but nothing has been deployed yet by the controller",
+                "gitmesh deploy",
             )
         else:
             yield ok(name, f"{shown} is reachable")

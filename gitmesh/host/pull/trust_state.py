@@ -40,7 +40,8 @@ def follow_roots(root: RootDir, files: Mapping[str, bytes], pinned: str, notes: 
         if 1 not in roots:
             raise VerificationError(
                 VerificationReason.MISSING,
-                "origin has no trust root because nothing has been deployed yet; run gitmesh deploy",
+                "origin has no trust root because nothing has been deployed yet; "
+                "run gitmesh deploy on the controller",
             ) from None
         trusted = pinned_root(roots[1], pinned)
         save_counters(root, before)
