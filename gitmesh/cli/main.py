@@ -18,7 +18,13 @@ import click
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError, ConcurrentEditError, DeclinedError, UsageError
 from gitmesh.cli.exits import EXIT_INTERRUPTED, exit_broken_pipe, exit_interrupted
-from gitmesh.cli.output.terminal import CommandFailure, command_errors, print_error, printing_warnings
+from gitmesh.cli.output.terminal import (
+    CommandFailure,
+    command_errors,
+    command_for_reader,
+    print_error,
+    printing_warnings,
+)
 
 COMMANDS = {
     "Get started": {
@@ -178,7 +184,7 @@ _ADD = (
     ("to run an image", "gitmesh add IMAGE:TAG"),
 )
 _RELEASE = ("to build a Dockerfile, push its image and deploy it", "gitmesh release NAME DIRECTORY")
-_EDITS = ("to deploy your edits", "gitmesh deploy")
+_EDITS = ("to deploy your edits", "gitmesh sync --commit")
 _DEPLOY = (
     _EDITS,
     _RELEASE,
@@ -302,7 +308,7 @@ def suggest_command(name: str, known: Sequence[str]) -> str:
 
 
 def _format_hints(hints: Sequence[tuple[str, str]]) -> str:
-    return "".join(f"\n{task}: {how}" for task, how in hints)
+    return "".join(f"\n{task}: {command_for_reader(how)}" for task, how in hints)
 
 
 @contextmanager

@@ -123,7 +123,7 @@ def test_help_command_prints_the_same_page_as_the_option(name: str) -> None:
         ("config:set A=b", "gitmesh set"),
         ("validate", "gitmesh check"),
         ("lsit", "`list`"),
-        ("deploy gitea", "edits: gitmesh deploy"),
+        ("deploy gitea", "gitmesh sync --commit"),
         ("list --json", "gitmesh list --format json"),
         ("update", "gitmesh image update"),
         *((word, "gitmesh release") for word in ("build", "push", "up", "apps:create", "deploy shop")),

@@ -10,7 +10,6 @@ from msgspec import Struct
 
 from gitmesh.app.workspace.checkout import find_mesh_folder, open_mesh, open_settings
 from gitmesh.app.workspace.clone_layout import has_origin_main, layout_problem
-from gitmesh.app.workspace.deploy_hints import publish_command
 from gitmesh.app.workspace.git_advice import rebase_on_main_command, switch_to_main_command
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.repo.git.origin_branches import discarded_commit
@@ -72,6 +71,8 @@ def _meaning(path: str) -> object:
 
 
 def _publish_command(folder: Path, repo: Path | None) -> str:
+    from gitmesh.app.workspace.deploy_hints import publish_command  # imported late to keep startup fast
+
     command = publish_command(enters_clone=repo is not None)
     branch = git_output(folder, "branch", "--show-current")
     if layout_problem(folder):

@@ -299,4 +299,11 @@ def _expiries(head: Head, newest: Root, controller: str) -> Iterator[Expiry]:
     # Deployments are renewed daily, so at half their lifetime the controller has not run for days.
     life = deploy.expires - deploy.issued
     stages = (life // 2, life // 7)
-    yield Expiry(f"deploy {deploy.seq}", deploy.expires, "gitmesh deploy", stages, deploy.issued, controller)
+    yield Expiry(
+        f"deploy {deploy.seq}",
+        deploy.expires,
+        "gitmesh deploy",
+        stages,
+        renewed=deploy.issued,
+        controller=controller,
+    )

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.deploy_hints import publish_command
 from gitmesh.app.workspace.local_git import ever_removed, has_uncommitted
 from gitmesh.app.workspace.origin import open_origin
 from gitmesh.core.model.condition import MAIN, Condition, Reason
@@ -67,7 +66,7 @@ def check_unpublished(
                 *root,
             ]
             if local > main.trusted.root.version:
-                warnings = [f"trust root {local} is in this clone but not on main: {publish_command()}"]
+                warnings = [_with_remedy(f"trust root {local} is in this clone but not on main")]
             # If main is refused, a revoked node's secrets are unknown, but the refusal must be reported.
             with suppress(*_INSPECTION_ERRORS):
                 warnings += main_inspection.incomplete_revocations(checkout, main, revoked)
@@ -106,4 +105,10 @@ def _uncommitted_warnings(checkout: Checkout) -> list[str]:
         found.append("this clone has rotation requests that are not committed")
     if PENDING_ROOT_PATH in checkout.files and has_uncommitted(checkout.folder, PENDING_ROOT_PATH):
         found.append(f"{PENDING_ROOT_PATH} is not committed, so other operators cannot sign it")
-    return [f"{each}: {publish_command()}" for each in found]
+    return [_with_remedy(each) for each in found]
+
+
+def _with_remedy(unpublished: str) -> str:
+    from gitmesh.app.workspace.deploy_hints import publish_command  # imported late to keep startup fast
+
+    return f"{unpublished}: {publish_command()}"

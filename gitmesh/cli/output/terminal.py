@@ -27,14 +27,18 @@ def print_error(error: CommandError) -> None:
     """
     from gitmesh.text.safe import safe  # imported late to keep startup fast
 
-    command = error.command
-    if command and _has_terminal():
-        from gitmesh.app.workspace.deploy_hints import fix_for_terminal
-
-        command = fix_for_terminal(command)
-    fix = "" if command is None else f"\n  try: {command}"
+    fix = "" if error.command is None else f"\n  try: {command_for_reader(error.command)}"
     for line in f"{error.word}: {error.message}{fix}".split("\n"):
         click.echo(safe(line), err=True)
+
+
+def command_for_reader(command: str) -> str:
+    """Return a suggested `command` as it is for a script, or reworded for a person at a terminal."""
+    if not _has_terminal():
+        return command
+    from gitmesh.app.workspace.deploy_hints import fix_for_terminal  # imported late to keep startup fast
+
+    return fix_for_terminal(command)
 
 
 def _has_terminal() -> bool:

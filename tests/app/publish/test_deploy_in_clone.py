@@ -136,6 +136,7 @@ def test_a_pipe_fails_and_is_told_the_command_for_scripts(world, monkeypatch):
 
 def test_hints_say_deploy_only_where_it_works(world):
     assert "next: gitmesh deploy\r" in typed(world, "set notes env.A=b")[1]
+    assert "your edits: gitmesh deploy\r" in typed(world, "up")[1]
     inseparable = "set notes env.B=c --sync"
     assert "try: gitmesh deploy\r" in typed(world, inseparable)[1]
     elsewhere = typed(world, f"{inseparable} --repo {world.mesh}", folder=world.folder)[1]

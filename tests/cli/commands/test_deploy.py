@@ -233,4 +233,4 @@ def test_no_private_key_is_printed_or_published(mesh: MeshSetup) -> None:
 
 
 def test_help_has_an_example_that_parses() -> None:
-    assert "Example: gitmesh deploy --origin" in gitmesh("deploy", "--help").output
+    assert "Example: gitmesh deploy\n" in gitmesh("deploy", "--help").output
