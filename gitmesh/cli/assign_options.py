@@ -17,7 +17,7 @@ _OPTIONS = (
     ("--place", "places", "REQUIREMENT=PATH|NUMBER", "Set the host path or port number of a requirement."),
     ("--use", "uses", "REQUIREMENT", "Enable an optional requirement."),
     ("--without", "without", "REQUIREMENT", "Disable an optional requirement, even if it has a provider."),
-    ("--hold", "seats", "SEAT", "Give the assignment a seat (a mesh-wide role)."),
+    ("--hold", "seats", "SEAT", "Give the service a seat (a mesh-wide role)."),
     ("--grant", "grants", "GRANT", "Grant a privilege, such as host networking."),
 )
 

@@ -17,7 +17,6 @@ from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
 from gitmesh.app.edits.save_edits import (
-    COMMIT_AND_SYNC,
     EDIT_REFUSED,
     WriteLog,
     can_publish,
@@ -31,6 +30,7 @@ from gitmesh.app.publish.last_edit import LastEdit, is_last_edit, redoing, remem
 from gitmesh.app.publish.titles import describe_files
 from gitmesh.app.workspace.checkout import find_enclosing_mesh, open_mesh, open_settings
 from gitmesh.app.workspace.clone_layout import warn_about_layout
+from gitmesh.app.workspace.deploy_hints import COMMIT_AND_SYNC
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli.options import Command

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 
-class Layout(NamedTuple):
+class HelpLayout(NamedTuple):
     """What a large or everyday command adds to its help. Options are named in one string, with spaces.
 
     `common` are the options of `-h`, by default the command's own and `SHARED_COMMON`.
@@ -32,14 +32,14 @@ _REQUIREMENTS = {
 _SERVICE = {"Setting options": "--set --secret --from-file", **_IMAGE, **_REQUIREMENTS}
 
 LAYOUTS = {
-    "start": Layout(
+    "start": HelpLayout(
         common="--name --email --behind-proxy --dns-provider --copy-keys --dry-run --undo --yes",
         groups={
             "Network options": "--public --address --behind-proxy --isolation",
             "DNS and certificate options": "--email --dns-check --dns-provider --dns-credentials",
         },
     ),
-    "add": Layout(
+    "add": HelpLayout(
         common="--node --set --secret --from-file --with --port --dry-run --yes",
         groups=_SERVICE,
         examples=(
@@ -48,7 +48,7 @@ LAYOUTS = {
             "gitmesh add ghcr.io/example/shop:1.4 --with postgres",
         ),
     ),
-    "release": Layout(
+    "release": HelpLayout(
         common="--file --build-arg --with --port --set --from-file --repo --dry-run --yes",
         groups={
             "Build options": "--file --target --build-arg --build-secret --no-cache --engine --arch",
@@ -56,7 +56,7 @@ LAYOUTS = {
         },
         examples=("gitmesh release shop --repo ~/hellas    # in the application's directory",),
     ),
-    "init": Layout(
+    "init": HelpLayout(
         common="--name --domain --forge --origin --approve --node --address --wireguard",
         groups={
             "Git host options": "--forge --controller --origin --mailbox",
@@ -64,8 +64,8 @@ LAYOUTS = {
             "Options for the first node": "--node --address --wireguard",
         },
     ),
-    "status": Layout(common="--watch --verbose --format", examples=("gitmesh status gitea",)),
-    "logs": Layout(
+    "status": HelpLayout(common="--watch --verbose --format", examples=("gitmesh status gitea",)),
+    "logs": HelpLayout(
         common="--follow --since --tail --grep --container --requests --errors",
         groups={
             "Filter options": "--since --until --grep --tail",
@@ -73,8 +73,10 @@ LAYOUTS = {
         },
         examples=("gitmesh logs gitea", "gitmesh logs gitea --follow"),
     ),
-    "assign": Layout(common="--set --pin --use --environment --sync --dry-run --yes", groups=_REQUIREMENTS),
-    "set": Layout(
+    "assign": HelpLayout(
+        common="--set --pin --use --environment --sync --dry-run --yes", groups=_REQUIREMENTS
+    ),
+    "set": HelpLayout(
         common="--secret --from-file --unset --sync --dry-run",
         groups={"Options for shared values": "--mesh --label --environment"},
         examples=(
@@ -84,21 +86,21 @@ LAYOUTS = {
             "gitmesh set notes --from-file .env       # set many of both",
         ),
     ),
-    "deploy": Layout(
+    "deploy": HelpLayout(
         common="",  # any option selects the controller's use
         groups={
             "Options for the controller": "--root --origin --key --cache --credentials --restored --wait "
             "--if-changed --verbose --format"
         },
     ),
-    "exec": Layout(
+    "exec": HelpLayout(
         common="--db --new --job --forward --container --user",
         examples=(
             "gitmesh exec gitea         # open a shell",
             "gitmesh exec gitea --db    # open its database",
         ),
     ),
-    "restore": Layout(
+    "restore": HelpLayout(
         common="--at --only --extract --to --from --dry-run --yes",
         groups={
             "Options for another instance's data": "--from --with-key",
@@ -106,18 +108,18 @@ LAYOUTS = {
             "Dump options": "--trust-dump --database",
         },
     ),
-    "recover": Layout(
+    "recover": HelpLayout(
         common="--key --recovery-key --lost --storage-key --folder --yes",
         groups={
             "Storage options": "--storage-key --host-key --s3-region --s3-lookup",
             "Restore options": "--allow-fallback --latest-database",
         },
     ),
-    "reveal": Layout(
+    "reveal": HelpLayout(
         common="--now --on --stdout --to --open --key",
         groups={"Options without access to the vault's node": "--to --done --open --key --save --mailbox"},
     ),
-    "enrol": Layout(
+    "enrol": HelpLayout(
         common="--origin --mailbox --root-sha256 --mesh --token --token-file",
         groups={
             "Git access options": "--origin --mailbox --deploy-key --account",

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 
 import click
 
-from gitmesh.cli.help_layouts import LAYOUTS, SHARED_COMMON, SHARED_GROUPS, Layout
+from gitmesh.cli.help_layouts import LAYOUTS, SHARED_COMMON, SHARED_GROUPS, HelpLayout
 
 Rows = dict[str, tuple[str, str]]
 """The two columns of each visible option, by its long name."""
@@ -28,15 +28,12 @@ def brief_page(ctx: click.Context) -> str:
     summary = command.get_short_help_str(sys.maxsize)
 
     command.format_usage(ctx, page)
-    page.write_paragraph()
-    with page.indentation():
-        page.write_text(summary)
+    _write_paragraph(page, summary, indent="  ")
     _write_examples(ctx, page)
     _write_commands(ctx, page)
     _write_rows(page, "Options" if common.keys() == rows.keys() else "Common options", list(common.values()))
     if common != rows or summary != inspect.cleandoc(command.help or ""):
-        page.write_paragraph()
-        page.write_text(f"For all options and details, run `{ctx.command_path} --help`.")
+        _write_paragraph(page, f"For all options and details, run `{ctx.command_path} --help`.")
     return page.getvalue().rstrip("\n")
 
 
@@ -54,8 +51,8 @@ def full_page(ctx: click.Context) -> str:
     return page.getvalue().rstrip("\n")
 
 
-def layout_of(ctx: click.Context) -> Layout:
-    return LAYOUTS.get(ctx.command_path.removeprefix(ctx.find_root().command_path).strip(), Layout())
+def layout_of(ctx: click.Context) -> HelpLayout:
+    return LAYOUTS.get(ctx.command_path.removeprefix(ctx.find_root().command_path).strip(), HelpLayout())
 
 
 def option_rows(ctx: click.Context) -> Rows:
@@ -71,7 +68,7 @@ def examples_of(ctx: click.Context) -> list[str]:
     return [*layout_of(ctx).examples, (ctx.command.epilog or "").removeprefix("Example: ")]
 
 
-def _common_rows(rows: Rows, layout: Layout) -> Rows:
+def _common_rows(rows: Rows, layout: HelpLayout) -> Rows:
     """Select the options of the brief page. Those of a large command keep only their first sentence."""
     if len(rows) <= _HANDFUL and layout.common is None:
         return rows
@@ -83,7 +80,7 @@ def _common_rows(rows: Rows, layout: Layout) -> Rows:
     return common
 
 
-def _group_rows(rows: Rows, layout: Layout) -> dict[str, list[tuple[str, str]]]:
+def _group_rows(rows: Rows, layout: HelpLayout) -> dict[str, list[tuple[str, str]]]:
     """Sort the options into groups. Those that no group names come first."""
     if len(rows) <= _HANDFUL:
         return {"Options": list(rows.values())}
@@ -93,6 +90,11 @@ def _group_rows(rows: Rows, layout: Layout) -> dict[str, list[tuple[str, str]]]:
         title = next((title for title, names in named.items() if name in names.split()), "Options")
         groups[title].append(row)
     return groups
+
+
+def _write_paragraph(page: click.HelpFormatter, text: str, indent: str = "") -> None:
+    page.write_paragraph()
+    page.write(click.wrap_text(text, page.width, indent, indent) + "\n")
 
 
 def _write_rows(page: click.HelpFormatter, title: str, rows: Sequence[tuple[str, str]]) -> None:

@@ -120,7 +120,7 @@ EVERYDAY = {
     "set": "Set a service's values, variables and secrets.",
     "image": "Pin and update container images.",
     "check": "Validate the mesh and report every problem.",
-    "plan": "Preview what a change will do on each node.",
+    "plan": "Preview what a change will do to each service.",
     "deploy": "Show the plan of your edits, ask, and deploy them.",
     "sync": "Deploy main now and wait until it is healthy.",
     "history": "List deployments with their version and outcome.",

@@ -24,7 +24,6 @@ from gitmesh.app.signals import handling_signals
 from gitmesh.app.workspace.behind_main import changes_on_branch
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.clone_layout import layout_problem
-from gitmesh.app.workspace.deploy_hints import COMMIT_AND_SYNC as COMMIT_AND_SYNC
 from gitmesh.app.workspace.deploy_hints import publish_command
 from gitmesh.app.workspace.git_advice import fetch_command
 from gitmesh.app.workspace.local_git import git_output

@@ -8,7 +8,6 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.checks.edited_tags import describe_edited_tag
-from gitmesh.app.edits.save_edits import COMMIT_AND_SYNC
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.site import Site, expect_sites
@@ -22,6 +21,7 @@ from gitmesh.app.waiting.pushed_change import sites_of, tolerating_earlier_failu
 from gitmesh.app.waiting.sync_rounds import Polling
 from gitmesh.app.workspace.checkout import Checkout, find_mesh_folder, open_mesh
 from gitmesh.app.workspace.clone_layout import warn_about_layout
+from gitmesh.app.workspace.deploy_hints import publish_command
 from gitmesh.app.workspace.git_advice import PULL, local_rewrite_error, require_current_history
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted, last_seen_commit
 from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
@@ -129,7 +129,7 @@ def unpublished_work(repo: Path | None) -> str:
     edits = f"your uncommitted edits to {join_with_and(paths, _LISTED_FILES)}" if paths else ""
     if git_output(folder, "rev-list", "-1", "origin/main..HEAD", "--"):
         return f"{join_with_and(filter(None, (edits, 'the commits on this branch')))} are not deployed"
-    return edits and f"{edits} are not deployed until you run `{COMMIT_AND_SYNC}`"
+    return edits and f"{edits} are not deployed until you run `{publish_command()}`"
 
 
 def _check_pushed(folder: Path) -> None:

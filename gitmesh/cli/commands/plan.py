@@ -73,7 +73,7 @@ def plan(
     verbose: bool,
     form: str,
 ) -> None:
-    """Preview what a change will do on each node.
+    """Preview what a change will do to each service.
 
     Compares HEAD with BASE, and needs no keys or secrets. HEAD defaults to the working tree. BASE defaults to
     the deployed commit, which is fetched from origin if possible. If there is no deployment, BASE is

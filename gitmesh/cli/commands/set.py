@@ -117,9 +117,7 @@ class _TakesDashedValues(click.Command):
     type=click.UNPROCESSED,
     shell_complete=completers.keys,
 )
-@click.option(
-    "--unset", is_flag=True, help="Remove the value from the assignment, environment, label or mesh."
-)
+@click.option("--unset", is_flag=True, help="Remove the value from the service, environment, label or mesh.")
 @click.option(
     "--secret",
     is_flag=True,
@@ -133,7 +131,7 @@ class _TakesDashedValues(click.Command):
     metavar="FILE",
     help="Set the environment variables of a .env file, or of standard input for `-`. Repeatable.",
 )
-@click.option("--mesh", "for_mesh", is_flag=True, help="Set the value for every assignment of NAME.")
+@click.option("--mesh", "for_mesh", is_flag=True, help="Set the value for every service of the module NAME.")
 @click.option("--label", metavar="LABEL", help="Set the value for NAME on nodes with this label.")
 @click.option(
     "--environment",

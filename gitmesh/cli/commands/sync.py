@@ -40,9 +40,9 @@ def sync(names: Sequence[str], commit: bool, wait: int, repo: Path | None, form:
     Run it after a push or merge. To publish your edits first, scripts add --commit, and people run `gitmesh
     deploy`, which always shows the plan and asks.
 
-    It starts the controller and the pulls of the affected nodes over SSH, as
-    root or with passwordless sudo. Nodes verify the deployment as usual. If SSH cannot reach a node, sync
-    reports it and continues with the others. Ctrl-C stops only the wait.
+    It starts the controller and the pulls of the affected nodes over SSH, as root or with passwordless sudo.
+    Nodes verify the deployment as usual. If SSH cannot reach a node, sync reports it and continues with the
+    others. Ctrl-C stops only the wait.
 
     Pass the NAME of a node, module or assignment to ignore problems elsewhere. Other nodes still apply main
     on their timers. If mesh.yaml sets `ask-to-deploy`, --commit waits only for the services that it changes.
