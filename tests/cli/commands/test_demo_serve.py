@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import pty
 import re
 import shlex
 import signal
@@ -11,10 +12,12 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
+import click
 import pytest
 
 from tests.real import PROJECT
@@ -91,6 +94,24 @@ class ServedDemo:
         assert done.returncode == 0, (line, done.stdout, done.stderr)
         return done.stdout
 
+    def confirm_in_terminal(self, line: str) -> str:
+        """Run a command on a pseudo-terminal, answer its question with `y`, and return its output."""
+        terminal, attached = pty.openpty()
+        with os.fdopen(terminal, "r+b", buffering=0) as screen:
+            process = subprocess.Popen(
+                shlex.split(line),
+                cwd=self.clone, env=self.environment, stdin=attached, stdout=attached, stderr=attached,
+            )  # fmt: skip
+            os.close(attached)
+            output = b""
+            with suppress(OSError):  # Linux raises EIO once the command has ended
+                while chunk := screen.read(4096):
+                    output += chunk
+                    if output.endswith(b"[y/N]: "):
+                        screen.write(b"y\n")
+        assert process.wait() == 0, output
+        return click.unstyle(output.decode())
+
     def shown(self, pattern: str) -> str:
         return re.search(pattern, fetch(self.guestbook))[1]
 
@@ -132,7 +153,7 @@ def demo(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServedDemo]:
 
 
 def test_tutorial_works_as_written(demo: ServedDemo) -> None:
-    pages, refusals = [], []
+    pages, refusals, printed = [], [], ""
     for language, block in re.findall(r"```(\w+)\n(.*?)```", TUTORIAL, re.DOTALL):
         if language == "yaml":
             path, _, content = block.removeprefix("# ").partition("\n")
@@ -141,15 +162,19 @@ def test_tutorial_works_as_written(demo: ServedDemo) -> None:
             context, added = (f"\n{line[1:]}" for line in block.splitlines())
             module = demo.clone / "modules/guestbook/module.yaml"
             module.write_text(module.read_text().replace(context, context + added))
+        elif language == "text":
+            assert [line for line in block.splitlines() if line != "…" and line not in printed] == [], printed
         for line in block.splitlines() if language == "sh" else ():
             if refusal := line.partition("# ")[2]:
                 before, done = demo.deployed(), demo.run(line)
                 assert done.returncode != 0 and refusal in done.stdout + done.stderr
                 assert demo.deployed() == before
                 refusals.append(refusal)
+            elif line == "gitmesh deploy":
+                printed = demo.confirm_in_terminal(line)
             elif not line.startswith(("cd ", "gitmesh demo")):
                 demo.succeed(line)
-            if "sync" in line and "--no-sync" not in line:
+            if line.endswith((" deploy", " --sync")):
                 pages.append((demo.shown('"greeting">(.*)<'), demo.shown("<code>(.*)</code>")))
 
     assert refusals == ["refused[no-provider]", "refused[ambiguous-provider]"]
