@@ -75,3 +75,58 @@ def test_edited_file_is_named_with_its_new_mode():
     files = ({"text": "one\n"}, {"text": "second\n", "mode": "0555"})
     review = as_review(plan_between(*(app(files={"/etc/app": each}) for each in files)))
     assert "/etc/app" in review and "0555" in review and "second" not in review
+
+
+def visible_texts(plan):
+    """Return the default output, and the part of the comment that is not folded."""
+    return as_review(plan), as_markdown(plan, "").partition("<details>")[0]
+
+
+def copies(count):
+    """Return further nodes that each run the application."""
+    edit = {"mesh.yaml": {"rollout": None}}
+    for index, letter in enumerate("abcdefghijklmnop"[:count]):
+        keys = {"sign": f"ed25519:{letter}{'A' * 42}=", "seal": f"x25519:{letter}{'A' * 41}E=", "epoch": 1}
+        edit[f"nodes/n{index}.yaml"] = {"address": f"10.7.0.{20 + index}", "keys": keys}
+        edit[f"assignments/n{index}/app.yaml"] = {}
+    return edit
+
+
+def test_only_services_with_the_same_values_share_an_entry():
+    modes = ["careful"] * 5 + ["reckless"]
+    edit = {f"assignments/n{i}/app.yaml": {"values": {"env.MODE": each}} for i, each in enumerate(modes)}
+    for text in visible_texts(plan_between(copies(6), edit)):
+        assert (text.count("careful"), text.count("reckless")) == (1, 1)
+
+
+def test_comment_shows_each_of_a_dozen_values():
+    plan = plan_between({}, {ASSIGNMENT: {"values": {f"env.V{i}": f"value-{i}." for i in range(12)}}})
+    assert all(f"value-{i}." in text for i in range(12) for text in visible_texts(plan))
+
+
+def test_folded_part_has_the_contents_of_files_in_a_large_mesh():
+    before, after = (app(files={"/etc/app": {"text": f"{word}\n" * 20}}) for word in ("former", "latter"))
+    plan = plan_between(merged(copies(12), before), after)
+    assert "latter" in as_markdown(plan, "").partition("<details>")[2]
+
+
+@pytest.mark.parametrize(
+    ("edit", "fact"),
+    [
+        ({"mesh.yaml": {"allow": {"drop": ["athens"]}}}, "athens"),
+        ({ASSIGNMENT: None, "mesh.yaml": {"allow": {"drop": ["athens", "thebes"]}}}, "thebes"),
+        ({"handed/backup-storage.yaml": {"value": "ENC[z]", "sops": {"mac": "ENC[q]"}}}, "backup-storage"),
+    ],
+    ids=["permission alone", "further permission", "the mesh's own secret"],
+)
+def test_decisive_fact_outside_a_service_is_visible(edit, fact):
+    assert all(fact in each for each in visible_texts(plan_between({}, edit)))
+
+
+def test_new_service_with_a_site_shows_its_other_port():
+    ssh = {"requires": {"ssh": {"host": "port", "listens": 22}}, **app(publish=["http", "ssh"])[APP]}
+    assert "port 22/tcp" in shown_keys(added(merged(with_route({}), {APP: ssh})))
+
+
+def test_new_user_is_stated_once():
+    assert shown_keys(plan_between({}, app(user="5:5"))) & {"user", "reads-as"} == {"user"}

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterator, Sequence
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.ids import assignment_of
+from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.revision import IMAGE_LISTS
 from gitmesh.core.plan.differences import Difference, Scope
@@ -53,12 +54,15 @@ def with_decisive_values(plan: MeshPlan) -> MeshPlan:
 
 def _service_values(service: ServiceSummary, differences: Sequence[Difference]) -> list[Difference]:
     if service.change is ServiceChange.NEW:
+        ports = [each for each in differences if each.key.startswith("port ")]
         shown = [each for each in differences if _describes_new_service(service, each)]
+        shown += ports if len(ports) > len(service.sites) else ()  # otherwise the sites say it all
     else:
         stated = _STATED_BY_CHANGE.get(service.change)
         settings = [each for each in differences if not each.parts]
         unstated = (each for each in differences if each.parts or each.key != stated)
         shown = [each for each in unstated if not _follows_from_settings(service, each, settings)]
+        shown = [each for each in shown if not _repeats_other_key(each, differences)]
     return sorted(shown, key=lambda each: each.key != "image")
 
 
@@ -68,10 +72,21 @@ def _describes_new_service(service: ServiceSummary, difference: Difference) -> b
     if not difference.parts:
         is_in_heading = key.endswith(".name") and f"https://{difference.new}" in _urls(service)
         return not (is_in_heading or key in service.defaults or key.startswith(_WIRING))
-    if key.startswith("port "):
-        return not service.sites
     name = key.removeprefix("env ").removeprefix("env-file ").removeprefix("limits.")
     return key == "image" or key in _SECRET_CHOICES or name in service.chosen
+
+
+def _repeats_other_key(difference: Difference, differences: Sequence[Difference]) -> bool:
+    """Return whether a pin only repeats the new provider, or the owner of secret files the new user."""
+    if difference.key == "reads-as":
+        key, values = "user", (difference.new, (difference.new or "").partition(":")[0] or None)
+    elif difference.key.startswith("pins."):
+        key, values = f"provider of {difference.key.removeprefix('pins.')}", (difference.new, difference.new)
+    else:
+        return False
+    return any(
+        (each.key, each.parts) == (key, difference.parts) and each.new in values for each in differences
+    )
 
 
 def _urls(service: ServiceSummary) -> list[str]:
@@ -95,8 +110,16 @@ def _follows_from_settings(
 def _mesh_values(plan: MeshPlan, differences: Sequence[Difference]) -> list[Difference]:
     """Omit the counter that requests a stated rotation, and the permission for a stated removal."""
     rotations = (each.step for each in plan.secrets if each.step.verb is Verb.ROTATE_SECRET)
-    stated = {"allow.drop", *(f"rotations.{each.subject}" for each in rotations)}
+    stated = {f"rotations.{each.subject}" for each in rotations}
+    removed = {*plan.dropped, *map(node_of, plan.dropped)}
+    for each in differences:
+        if each.key == "allow.drop" and _words(each.new) - _words(each.old) <= removed:
+            stated.add(each.key)
     return [each for each in differences if each.key not in stated]
+
+
+def _words(value: str | None) -> set[str]:
+    return set(re.findall(r"[\w@.-]+", value or ""))
 
 
 def node_sentences(plan: MeshPlan) -> Iterator[str]:

@@ -73,13 +73,16 @@ def _brief_items(plan: MeshPlan, values: ValueFilter) -> list[OutlineItem]:
     """Return an entry for each changed service or other subject, and then the effects on the mesh."""
     summaries = summarise_plan(with_decisive_values(plan), verbose=False)
     entries = (summary_item(plan, each, values, verbose=False, contents=False) for each in summaries)
+    return [*_section("changes", entries), *effect_items(plan), *_rollout_items(plan)]
+
+
+def effect_items(plan: MeshPlan) -> list[OutlineItem]:
+    """Return the effects that no service's entry states."""
     return [
-        *_section("changes", entries),
         *_section("warnings", _unchanged_digest_items(plan)),
         *_section("nodes", _examples(plan, node_sentences(plan))),
         *_section("secrets", _examples(plan, secret_sentences(plan))),
         *_section("data", _examples(plan, data_sentences(plan))),
-        *_rollout_items(plan),
     ]
 
 
@@ -103,10 +106,10 @@ def _risk_lines(plan: MeshPlan, values: ValueFilter, *, verbose: bool) -> Iterat
 
 
 def _details(plan: MeshPlan, values: ValueFilter, *, verbose: bool) -> tuple[OutlineItem, ...]:
-    if not verbose and len(plan.nodes) > MANY_NODES:
-        return (*_brief_items(plan, values), _summary_line(plan))
     summaries = summarise_plan(plan, verbose=verbose)
     changes = _section("changes", (summary_item(plan, each, values, verbose=verbose) for each in summaries))
+    if not verbose and len(plan.nodes) > MANY_NODES:
+        return (*changes, *effect_items(plan), *_rollout_items(plan), _summary_line(plan))
     changes += _section("warnings", _unchanged_digest_items(plan))
     nodes = fold_across_nodes([OutlineItem(node, tuple(_node_items(plan, node))) for node in plan.nodes])
     rest = (OutlineItem(each.line, fold_items(each.below)) for each in _mesh_sections(plan))
@@ -219,9 +222,11 @@ def as_text(plan: MeshPlan, record: str, *, verbose: bool = True, warnings: Iter
     return "\n".join(_lines_with_record(items, record, verbose=verbose)) + "\n"
 
 
-def as_review(plan: MeshPlan, record: str = "", warnings: Iterable[Refusal] = ()) -> str:
-    """Render the brief plan, as `gitmesh plan` prints it, without the final newline."""
-    return as_text(plan, record, verbose=False, warnings=warnings).removesuffix("\n")
+def as_review(
+    plan: MeshPlan, record: str = "", warnings: Iterable[Refusal] = (), *, verbose: bool = False
+) -> str:
+    """Render the plan, as `gitmesh plan` prints it, without the final newline."""
+    return as_text(plan, record, verbose=verbose, warnings=warnings).removesuffix("\n")
 
 
 def warning_lines(plan: MeshPlan, warnings: Iterable[Refusal], quote: Quote = str) -> Iterator[str]:

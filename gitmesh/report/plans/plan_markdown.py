@@ -5,12 +5,12 @@ Text from the repository appears only in code spans and blocks that it cannot cl
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.plan.mesh_plan import MeshPlan
 from gitmesh.report.plans.brief import with_decisive_values
-from gitmesh.report.plans.plan import detail_lines, heading, warning_lines
+from gitmesh.report.plans.plan import detail_lines, effect_items, heading, warning_lines
 from gitmesh.report.plans.risks import risk_sentences
 from gitmesh.report.plans.summaries import (
     Summary,
@@ -27,8 +27,10 @@ from gitmesh.text.wording import MANY_NODES, pluralize
 _RISK_CHARS = MAX_COMMENT_CHARS // 2
 _SUMMARY_CHARS = MAX_COMMENT_CHARS // 4
 _WARNING_CHARS = MAX_COMMENT_CHARS // 8
+_EFFECT_CHARS = MAX_COMMENT_CHARS // 16
 _MAX_ALIKE_RISKS = 8
-_MAX_VALUES = 8
+_MAX_VALUES = 40
+_FEW_VALUES = 8
 _MAX_VALUE_CHARS = 160
 _MAX_DIFF_LINES = 16
 
@@ -46,6 +48,7 @@ def as_markdown(
         _titled("Risks", _risk_lines(plan, values)),
         _titled("New warnings", _fit(warned, _WARNING_CHARS, "warning")),
         _titled("Changes", _summary_lines(plan, summaries, values)),
+        _titled("Other effects", _fit(_effect_lines(plan), _EFFECT_CHARS, "effect")),
     ]
     above = "\n".join(filter(None, blocks))
     details = detail_lines(plan, record, verbose=verbose)
@@ -64,10 +67,17 @@ def _risk_lines(plan: MeshPlan, values: ValueFilter) -> list[str]:
     return _fit(lines, _RISK_CHARS, "risk")
 
 
+def _effect_lines(plan: MeshPlan) -> Iterator[str]:
+    for section in effect_items(plan):
+        for each in section.below:
+            yield f"- **{section.line.title()}:** {code(each.line.replace('`', ''))}"
+
+
 def _summary_lines(plan: MeshPlan, summaries: Sequence[Summary], values: ValueFilter) -> list[str]:
     """Show less of each summary until all fit: first drop the lines of files, then the values."""
     entries: list[str] = []
-    for most_values, most_lines in ((_MAX_VALUES, _MAX_DIFF_LINES), (_MAX_VALUES, 0), (1, 0), (0, 0)):
+    limits = ((_MAX_VALUES, _MAX_DIFF_LINES), (_MAX_VALUES, 0), (_FEW_VALUES, 0), (1, 0), (0, 0))
+    for most_values, most_lines in limits:
         entries = [_summary_entry(plan, each, values, most_values, most_lines) for each in summaries]
         if sum(len(each) + 1 for each in entries) <= _SUMMARY_CHARS:
             break

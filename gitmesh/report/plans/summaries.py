@@ -21,7 +21,7 @@ from gitmesh.report.plans.values import ShownDifference, ValueFilter
 from gitmesh.text.wording import MANY_NODES, join_with_and, pluralize
 
 _MAX_ALIKE = 3
-"""Up to this many subjects with the same changed keys are listed separately."""
+"""Up to this many subjects with the same changes are listed separately."""
 _MAX_DIFF_LINES = 40
 _DIGEST = re.compile(r"(sha256:[0-9a-f]{12})[0-9a-f]{52}")
 _MAX_URL_CHARS = 60
@@ -92,12 +92,18 @@ def _forecast(plan: MeshPlan, service: ServiceSummary | None) -> Forecast | None
 
 
 def _likeness(plan: MeshPlan, summary: Summary) -> object:
-    keys = tuple((each.parts, each.key) for each in summary.differences)
+    """Return what alike summaries share. Their values may differ only in the name of their own node."""
+    node = summary.subject.rpartition("@")[2]
+    values = tuple(
+        (each.parts, each.key, *(value and tuple(value.split(node)) for value in (each.old, each.new)))
+        for each in summary.differences
+    )
     if summary.service is None:
-        return summary.scope, keys
+        return summary.scope, values
     forecast = _forecast(plan, summary.service)
     consequences = tuple(_describe_consequences(plan, summary.service, str))
-    return module_of(summary.subject), summary.service.change, forecast and forecast.state, keys, consequences
+    effect = summary.service.change, forecast and forecast.state
+    return module_of(summary.subject), effect, values, consequences
 
 
 def describe_summary(plan: MeshPlan, summary: Summary, quote: Quote = str) -> str:
@@ -169,7 +175,7 @@ def _describe_site(site: PublicSite, quote: Quote) -> str:
 
 def describe_alike(summary: Summary, quote: Quote = str) -> str:
     others = join_with_and(map(quote, summary.alike), _MAX_ALIKE)
-    return f"the same keys change for {len(summary.alike)} more: {others}"
+    return f"the same change for {len(summary.alike)} more: {others}"
 
 
 def describe_difference(
