@@ -63,7 +63,7 @@ class TerminalAddListener(Struct, frozen=True):
         if change_options().plans_later:
             return True
         if plan is not None:
-            self._print(as_review(plan) + "\n")
+            self._print(as_review(plan, verbose=change_options().verbose) + "\n")
         self._print(f"to push: {', '.join(sorted(paths))}")
         if excluded:
             self._print(f"other changes, which stay uncommitted: {', '.join(sorted(excluded))}")
@@ -95,8 +95,8 @@ def _connection_row(connection: Connection) -> tuple[str, ...]:
 
 def _last_line(added: AddResult) -> str:
     if added.result != "running":
-        step = "its pull request is merged" if added.pull_request else "it is approved"
-        return f"{added.assignment} is not deployed until {step}"
+        step = "merged" if added.result == "awaits-merge" else "approved"
+        return f"this change to {added.assignment} is not deployed until it is {step}"
     address = f" at {added.address}" if added.address else ""
     doubt = ", but its site is unverified" if added.unverified_sites else ""
     return f"{added.assignment} is deployed and running{address}{doubt}"

@@ -11,7 +11,7 @@ import click
 from click.core import ParameterSource
 
 from gitmesh.app.log import if_interrupted
-from gitmesh.cli.options import Command, format_option, repo_option
+from gitmesh.cli.options import SHOWS_COMMANDS, Command, format_option, repo_option
 from gitmesh.cli.output.given_options import META_KEY, ChangeOptions, change_options
 
 _ALWAYS_DEPLOYS = "this command waits for its own deployment, so it cannot leave its change uncommitted"
@@ -23,6 +23,7 @@ SHARED_HELP = {
     "dry_run": "Show the plan, and change nothing.",
     "yes": "Ask no questions. This only edits the files; to deploy too, add --sync.",
     "wait": "Wait up to MINUTES for the deployment.",
+    "verbose": "Also show the plan's steps and defaults, and any shell commands that set up a machine.",
 }
 
 
@@ -117,11 +118,13 @@ def _declare(
     @flag("pr", "--pr")
     @flag("dry_run", "--dry-run")
     @flag("yes", "--yes", "-y")
+    @flag("verbose", "--verbose")
     @wait_option
     @wraps(command)
     def with_options(**arguments: Any) -> None:
         shared = {name: arguments.pop(name) for name in (*SHARED_HELP, "form")}
-        click.get_current_context().meta[META_KEY] = ChangeOptions(**shared)
+        meta = click.get_current_context().meta
+        meta[META_KEY], meta[SHOWS_COMMANDS] = ChangeOptions(**shared), shared["verbose"]
         wanted = inspect.signature(command).parameters
         run(command, arguments | {name: value for name, value in shared.items() if name in wanted})
 

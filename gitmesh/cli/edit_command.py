@@ -71,7 +71,8 @@ class EditCommand(Struct, frozen=True):
 
     def start(self) -> None:
         options = self.options
-        if_interrupted("nothing was deployed; any edit stays in your working tree")
+        enrolled = ", and the machine may already be enrolled" if self.node_file else ""
+        if_interrupted(f"nothing was deployed; any edit stays in your working tree{enrolled}")
         enable_review(self.arguments["repo"])
         folder = self.arguments["repo"] or find_enclosing_mesh()
         if folder and not options.is_pushing:  # the publisher refuses such a layout instead

@@ -198,7 +198,7 @@ def pull_request(runner: Runner) -> subprocess.CompletedProcess[str]:
 def test_main_is_checked(runner: Runner) -> None:
     result = runner.run("push", "check.yml")
     assert result.returncode == 0, result.stdout
-    assert "resolved: 4 assignments on 3 nodes" in result.stdout
+    assert "resolved: 4 services on 3 nodes" in result.stdout
 
 
 @pytest.mark.real

@@ -246,7 +246,7 @@ def _directory_copy_notes(after: Checkout, old: str, new: str, directories: list
             yield (
                 "do this BEFORE you deploy: a service that was never deployed starts without waiting for data"
             )
-            yield f"if it was deployed and this clone has no record of that, confirm the copy: {done}"
+            yield f"if it was deployed and this clone does not know that, confirm the copy: {done}"
     here = [name for name in directories if name not in away]
     if here:
         yield f"already on the new node: {', '.join(here)}"
@@ -254,7 +254,7 @@ def _directory_copy_notes(after: Checkout, old: str, new: str, directories: list
 
 def _move_notes(checkout: Checkout, after: Checkout, old: str, new: str) -> list[str]:
     """Return notes on the manual steps of a move, such as copying data."""
-    notes = ["the service keeps its identity, so its databases and logins are unchanged"]
+    notes = ["the service keeps its databases and logins"]
     node, new_node = node_of(old), node_of(new)
     module = checkout.mesh.modules.get(module_of(new))
     if module and administers_hosted_server(module):

@@ -174,14 +174,14 @@ def can_publish(checkout: Checkout) -> bool:
     return bool(is_deployable or (branch and reviewed_forge(folder)))
 
 
-def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
+def next_step(after: Checkout, actions: Sequence[tuple[str, str]], *, is_new: bool = True) -> str:
     """Return the last line of an edit, with how to fix or deploy it, or else how to commit it."""
     folder = after.folder
     is_elsewhere = not Path.cwd().is_relative_to(folder.resolve())
     start = f"next: cd {shlex.quote(str(folder))} && " if is_elsewhere else "next: "
     if after.resolve()[1]:
         return safe(f"{EDIT_REFUSED}; {start}gitmesh check")
-    start = f"the edit is not deployed yet; {start}"
+    start = f"{'the edit' if is_new else 'an earlier edit'} is not deployed yet; {start}"
     if layout_problem(folder):
         return safe(f"{start}gitmesh check")
     if can_publish(after):

@@ -129,7 +129,7 @@ def publish(base: Base, change: MeshChange) -> PushedBranch | None:
         scratch = Scratch(clone, worktree, base.start)
         scratch.commit(change.message, change.files)
         branch, link = _push_with_retries(base, scratch, change)
-        if_interrupted(_CONTINUES if branch == "main" else f"nothing is deployed until {branch} is merged")
+        if_interrupted(_CONTINUES if branch == "main" else f"this change waits for the merge of {branch}")
         commit = scratch.head
 
     discard_own_files(clone, change)

@@ -12,6 +12,7 @@ from pathlib import Path
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import warn
 from gitmesh.app.remote import access
+from gitmesh.app.workspace.deploy_hints import publish_command
 from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.schedule import EVENTS
 
@@ -60,7 +61,7 @@ def _check_job(id_: str, spec: AssignmentSpec, job: str) -> None:
     if job not in spec.jobs:
         raise UsageError(
             f"{id_} has no deployed job `{job}`\n{available}\n"
-            "if you have just added it, deploy it first: gitmesh sync --commit"
+            f"if you have just added it, deploy it first: {publish_command()}"
         )
     raise UsageError(
         f"`{job}` has `at: {spec.jobs[job].schedule}`, so it runs only as part of an update\n{available}",

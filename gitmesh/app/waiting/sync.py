@@ -128,7 +128,8 @@ def unpublished_work(repo: Path | None) -> str:
     paths = sorted(uncommitted_mesh_files(OperatorClone(folder))) if has_uncommitted(folder) else []
     edits = f"your uncommitted edits to {join_with_and(paths, _LISTED_FILES)}" if paths else ""
     if git_output(folder, "rev-list", "-1", "origin/main..HEAD", "--"):
-        return f"{join_with_and(filter(None, (edits, 'the commits on this branch')))} are not deployed"
+        # A squash merge may have deployed their content.
+        return "this branch has commits that are not on main" + (edits and f", and {edits} are not deployed")
     return edits and f"{edits} are not deployed until you run `{publish_command()}`"
 
 

@@ -27,7 +27,7 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.catalogue.lint import Exemption, LintResult
 from gitmesh.cli import completers
 from gitmesh.cli.change_options import edit_options
-from gitmesh.cli.options import make_format_option, verbose_option
+from gitmesh.cli.options import make_format_option
 from gitmesh.cli.output.commit_hints import is_proposing, print_commit_hint
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.given_options import change_options
@@ -230,7 +230,6 @@ def vendor(name: str, remote: str, only: tuple[str, ...], form: str, repo: Path 
     "--bundled", is_flag=True, help="Update bundled definitions, even if the mesh has a vendored catalogue."
 )
 @_only_option
-@verbose_option
 @_reviewed_edit_options
 def update(
     name: str | None,

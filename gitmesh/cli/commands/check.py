@@ -14,6 +14,7 @@ from gitmesh.cli.options import make_format_option, repo_option, verbose_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.core.model.refusal import Refusal
+from gitmesh.text.wording import pluralize
 
 if TYPE_CHECKING:
     from gitmesh.app.workspace.checkout import Checkout
@@ -141,8 +142,8 @@ def _render_resolved(
         from gitmesh.report.refusals import sarif
 
         return sarif.render((), checkout.files)
-    phrases = {name: f"{number} {name if number != 1 else name[:-1]}" for name, number in counts.items()}
-    line = f"{phrases['assignments']} on {phrases['nodes']}, {phrases['requirements']}, {phrases['secrets']}"
+    nouns = ("service", "node", "requirement", "secret")
+    line = "{} on {}, {}, {}".format(*map(pluralize, counts.values(), nouns))
     return f"resolved: {line}\n{_record_line(checkout, verbose)}"
 
 

@@ -81,14 +81,14 @@ def deploy(
 ) -> None:
     """Show the plan of your edits, ask, and deploy them.
 
-    In a clone on your workstation, run it in a terminal and without options. It commits and pushes all
-    changed mesh files and unpushed commits, or opens a pull request if main is protected, and waits until the
-    deployment is healthy. Without edits, it deploys main and waits. Scripts use `gitmesh sync --commit`,
+    In a clone on your workstation, run it in a terminal, with no option but --verbose. It commits and pushes
+    all changed mesh files and unpushed commits, or opens a pull request if main is protected, and waits until
+    the deployment is healthy. Without edits, it deploys main and waits. Scripts use `gitmesh sync --commit`,
     which also has --yes, --pr and --dry-run.
 
-    On the controller's machine, or with any option, it is the controller's command, and pushes no edits. It
-    validates main and publishes each node's desired state. In CI or a git hook, pass --origin and --key. If
-    nothing has changed, nothing is published until a renewal is due, one day after the last deploy. If
+    On the controller's machine, or with another option, it is the controller's command, and pushes no edits.
+    It validates main and publishes each node's desired state. In CI or a git hook, pass --origin and --key.
+    If nothing has changed, nothing is published until a renewal is due, one day after the last deploy. If
     main is invalid, the last approved deployment is renewed and the exit code is 3.
 
     If operators approve changes, the command publishes the approval that they signed with `gitmesh approve`,
@@ -100,7 +100,7 @@ def deploy(
     if _is_run_by_operator(root):
         from gitmesh.cli.commands.sync import deploy_edits  # imported late, because the controller runs often
 
-        deploy_edits()
+        deploy_edits(verbose=verbose)
         return
     with report_errors_as(form), _exit_if_left_to_ci():
         controller = load_controller(
@@ -162,7 +162,7 @@ def deploy(
 def _is_run_by_operator(root: Path) -> bool:
     """Return whether a person runs the bare command in a clone, where the controller could only fail."""
     context = click.get_current_context()
-    sources = {context.get_parameter_source(name) for name in context.params}
+    sources = {context.get_parameter_source(name) for name in context.params if name != "verbose"}
     is_bare = sources == {ParameterSource.DEFAULT}
     return is_bare and is_attended() and find_enclosing_mesh() is not None and is_workstation(root)
 

@@ -53,7 +53,7 @@ from gitmesh.cli.commands.node_remove import remove_node
 from gitmesh.cli.commands.node_rename import rename_node
 from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import on_option, root_option
-from gitmesh.cli.options import credentials_option, shell_commands_option
+from gitmesh.cli.options import credentials_option
 from gitmesh.cli.output.commit_hints import PAUSING, is_proposing, print_commit_hint
 from gitmesh.cli.output.edits import print_staged, save_and_print
 from gitmesh.cli.output.given_options import change_options
@@ -106,7 +106,6 @@ def node() -> None:
 )
 @click.option("--label", "labels", multiple=True, help="Add a label to the node. Can be repeated.")
 @_enrol_on_option
-@shell_commands_option
 @_token_file_option
 @edit_options(
     enrols=_NODE_FILE,
@@ -518,7 +517,6 @@ def _confirm_stopping_deployments(name: str, *, on_forge: bool) -> None:
 @node.command(epilog="Example: gitmesh node replace athens --token-file athens.token")
 @click.argument("name", shell_complete=completers.nodes)
 @_enrol_on_option
-@shell_commands_option
 @_token_file_option
 @edit_options(enrols=_NODE_FILE)
 def replace(name: str, host: str | None, token_file: Path | None, yes: bool, repo: Path | None) -> None:

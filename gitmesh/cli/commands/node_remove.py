@@ -17,7 +17,7 @@ from gitmesh.app.errors import DeclinedError, RefusedError, UsageError
 from gitmesh.cli import completers
 from gitmesh.cli.change_options import operation_options
 from gitmesh.cli.node_options import hidden_root_option
-from gitmesh.cli.options import repo_option, shell_commands_option
+from gitmesh.cli.options import repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.node_setup import print_step
 from gitmesh.cli.output.progress import command_progress
@@ -76,7 +76,6 @@ _EXIT_WAITING = 75
 )
 @click.option("--last-log", type=(str, int), hidden=True)  # the vault's end of --lost, for the server OLD
 @hidden_root_option
-@shell_commands_option
 @repo_option
 def remove_node(
     old: str,

@@ -136,9 +136,7 @@ def plan(
                 nl=False,
             )
         case _:
-            click.echo(
-                plan_report.as_text(planned, record, verbose=verbose, warnings=change.warnings), nl=False
-            )
+            click.echo(plan_report.as_text(planned, record, verbose=verbose), nl=False)
     if change.warnings and form != "json":
         from gitmesh.cli.output.refusals import print_warnings
 

@@ -23,7 +23,6 @@ from gitmesh.cli.commands.backup import (
     s3_region_option,
     storage_key_option,
 )
-from gitmesh.cli.options import shell_commands_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.prompts import confirm, is_interactive
@@ -91,7 +90,6 @@ def _serve_restic(context: click.Context, _: click.Parameter, wanted: bool) -> N
 @click.option(
     "--restic", is_flag=True, hidden=True, is_eager=True, expose_value=False, callback=_serve_restic
 )
-@shell_commands_option
 @operation_options(
     "the restored services to run",
     wait=None,

@@ -41,4 +41,6 @@ def confirm_and_remove(edit: MeshEdit, id_: str, form: str) -> None:
     if options.needs_confirmation() and options.can_ask:
         click.confirm("\n".join((*edit.notes, f"Remove {id_}?")), abort=True)
         edit = replace(edit, notes=())
+    elif options.plans_later and form == "text" and not edit.checkout.resolve()[1]:
+        edit = replace(edit, notes=())  # the plan states them
     save_and_print(edit, form)

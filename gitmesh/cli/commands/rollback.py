@@ -97,7 +97,7 @@ def _print_plan(planned: Rollback, checkout: Checkout) -> None:
     verb = "returns to" if checkout.differing(planned.edit.changes) else "already has"
     click.echo(safe(f"{planned.service} {verb} its configuration at {describe(planned.listed_commit)}"))
     if not change_options().plans_later:
-        click.echo(as_review(change.plan) + "\n")
+        click.echo(as_review(change.plan, verbose=change_options().verbose) + "\n")
     if planned.is_serving_previous:
         click.echo(f"{planned.service} serves a previous version now, and restarts if that is another one")
     if change.warnings and not change_options().plans_later:

@@ -53,12 +53,12 @@ def sync(names: Sequence[str], commit: bool, wait: int, repo: Path | None, form:
     _sync(names, commit, wait, repo, form)
 
 
-def deploy_edits() -> None:
+def deploy_edits(*, verbose: bool) -> None:
     """Do what `sync --commit` does in a terminal, but show the plan and ask even without `ask-to-deploy`."""
     from gitmesh.app.publish.publisher import reviewing
     from gitmesh.cli.output.review import review
 
-    options = click.get_current_context().meta[META_KEY] = ChangeOptions(reviews=True)
+    options = click.get_current_context().meta[META_KEY] = ChangeOptions(reviews=True, verbose=verbose)
     with reviewing(review):
         _sync((), commit=True, wait=options.wait, repo=None, form=options.form)
 

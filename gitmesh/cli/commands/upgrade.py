@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError, DeclinedError, UsageError
 from gitmesh.cli import completers
 from gitmesh.cli.change_options import operation_options
-from gitmesh.cli.options import repo_option, shell_commands_option
+from gitmesh.cli.options import repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.prompts import confirm, is_interactive
@@ -30,7 +30,6 @@ _EXIT_CODES = {"incomplete": 1, "unhealthy": 1, "awaits-merge": 75, "awaits-appr
     helps={"dry_run": "Only inspect the nodes and print the plan."},
     is_staged=True,
 )
-@shell_commands_option
 @repo_option
 def upgrade(names: Sequence[str], dry_run: bool, yes: bool, wait: int, repo: Path | None, form: str) -> None:
     """Upgrade the mesh to this version of gitmesh.

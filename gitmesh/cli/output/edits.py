@@ -36,7 +36,7 @@ def save_and_print(edit: MeshEdit, form: str, extra_json: Mapping[str, Json] | N
     if saved.refusals and not (is_syncing() or change_options().reviews):  # both report the refusals later
         click.echo("\nstill to fix:\n")
         click.echo(refusals_text(saved.refusals, saved.after.files))
-    print_commit_hint(next_step(saved.after, saved.actions))
+    print_commit_hint(next_step(saved.after, saved.actions, is_new=bool(saved.written)))
 
 
 def print_staged(form: str, *, with_undo: bool = True) -> None:

@@ -8,6 +8,7 @@ import click
 from msgspec import Struct, field
 
 from gitmesh.app.errors import UsageError
+from gitmesh.app.log import if_interrupted
 from gitmesh.cli.output import prompts
 
 META_KEY = "gitmesh.change_options"
@@ -20,6 +21,7 @@ class ChangeOptions(Struct):
     pr: bool = False
     dry_run: bool = False
     yes: bool = False
+    verbose: bool = False
     wait: int = 15
     form: str = "text"
     reviews: bool = False
@@ -52,6 +54,7 @@ class ChangeOptions(Struct):
     def refuse_immediate(self, action: str) -> None:
         """Refuse the options that would promise no effect, for an `action` that bypasses the repository."""
         self.refuse(dict.fromkeys(("--dry-run", "--no-sync"), f"{action} at once, without a commit"))
+        if_interrupted("the command may already have taken effect; try: gitmesh status")
 
     def refuse(self, reasons: Mapping[str, str]) -> None:
         """Raise UsageError if any of the flags in `reasons` was passed."""

@@ -60,7 +60,9 @@ def publish_and_sync(repo: Path | None, form: str, names: Sequence[str], minutes
     if is_unclear and form == "text" and (scope := _pushed_scope(clone, paths)).names:
         with suppress(CommandError):  # the result is known, and must not be lost for this remark
             own = _sync_own_change(repo, scope, 0)
-            return replace(whole, text=f"{whole.text}\n{safe(_describe_own_change(own, scope.names))}")
+            *problems, ending = whole.text.split("\n")
+            ending = f"{safe(_describe_own_change(own, scope.names))}; for the whole mesh, {ending}"
+            return replace(whole, text="\n".join([*problems, ending]))
     return whole
 
 

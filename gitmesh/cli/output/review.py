@@ -124,7 +124,8 @@ def print_plan(planned: ChangePlan) -> None:
     elif planned.plan is None:
         click.echo("there is no plan, because the mesh was refused before this change")
     else:
-        click.echo(f"\n{as_review(planned.plan, after.record_note(), planned.warnings)}\n")
+        verbose = change_options().verbose
+        click.echo(f"\n{as_review(planned.plan, after.record_note(), planned.warnings, verbose=verbose)}\n")
 
 
 @contextmanager

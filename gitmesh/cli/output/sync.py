@@ -7,12 +7,13 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from msgspec import Struct, to_builtins
+from msgspec.structs import replace
 
 from gitmesh.app.log import if_interrupted, warn
 from gitmesh.app.waiting.await_deployment import final_overview, problem_lines
 from gitmesh.app.waiting.pushed_change import REVIEW_LATER_COMMITS
 from gitmesh.app.waiting.sync import SyncRequest, sync_mesh, unpublished_work
-from gitmesh.assess.causes import preview_of
+from gitmesh.assess.causes import Cause, preview_of
 from gitmesh.assess.expectation import SiteAnswer
 from gitmesh.assess.gaps import Gap, GapKind
 from gitmesh.assess.serving import serving_lines, serving_versions
@@ -26,7 +27,7 @@ from gitmesh.core.model.format_versions import V0_7, can_read
 from gitmesh.report.status.endings import edge_lines, revocation_lines
 from gitmesh.report.status.mesh import as_json
 from gitmesh.text.safe import safe
-from gitmesh.text.wording import join_with_and
+from gitmesh.text.wording import join_with_and, pluralize
 
 _UNFINISHED = {
     Outcome.AWAITS_APPROVAL: (
@@ -79,12 +80,12 @@ def sync_with_progress(
         only_serving=only_serving,
         awaits_reporting_nodes=change_options().reviews or change_options().is_patient,
     )
-    unpublished = unpublished_work(repo)
+    again = shlex.join(["gitmesh", "sync", *(names or ())])
+    if_interrupted(f"the deployment of main continues; to resume waiting: {again}")
+    verdict = sync_mesh(repo, request, minutes, command_progress().update)
+    unpublished = unpublished_work(repo)  # after the fetch, which may bring this branch's merge
     if unpublished and change_options().form == "json":
         warn(safe(f"warning: {unpublished}"))
-    again = shlex.join(["gitmesh", "sync", *(names or ())])
-    if_interrupted(_sentence("the deployment continues", unpublished, f"to resume waiting: {again}"))
-    verdict = sync_mesh(repo, request, minutes, command_progress().update)
     overview = final_overview(verdict, repo)
     document = {
         "v": 1,
@@ -99,11 +100,27 @@ def sync_with_progress(
     }
     # If the change alters no service, no problem can be its own.
     is_unrelated = verdict.is_done and not verdict.expected.healthy
-    problems = [] if is_unrelated else problem_lines(verdict, overview, repo, stdout_screen(), serving=False)
-    text = "\n".join([*problems, *map(safe, [*_remaining_steps(verdict), _last_line(verdict, unpublished)])])
+    older = [each for each in overview.causes if _is_older_side_issue(verdict, each)]
+    shown = replace(overview, causes=[each for each in overview.causes if each not in older])
+    problems = [] if is_unrelated else problem_lines(verdict, shown, repo, stdout_screen(), serving=False)
+    remark = f"`gitmesh status` shows {pluralize(len(older), 'earlier problem')}" if older else ""
+    ending = _last_line(verdict, unpublished, remark)
+    text = "\n".join([*problems, *map(safe, [*_remaining_steps(verdict), ending])])
     return SyncOutput(
         text, document, _EXIT_CODES.get(verdict.outcome, 1), verdict.gaps, verdict.status.commit
     )
+
+
+def _is_older_side_issue(verdict: ChangeVerdict, cause: Cause) -> bool:
+    """Return whether a problem, such as a failed backup, predates the deployment and does not decide it."""
+    deciding = (each.condition for each in (*verdict.selection.causes, *verdict.selection.earlier))
+    is_side_issue = cause.condition not in deciding and not preview_of(cause, verdict.status)
+    return is_side_issue and _predates(verdict, cause.condition)
+
+
+def _predates(verdict: ChangeVerdict, condition: Condition) -> bool:
+    deployed_at = verdict.evidence.began if verdict.expected.commit else verdict.status.approved
+    return 0 < condition.since < deployed_at and condition.severity.needs_attention
 
 
 def _remaining_steps(verdict: ChangeVerdict) -> list[str]:
@@ -126,12 +143,12 @@ def _absences(verdict: ChangeVerdict) -> list[str]:
     return [*revocation_lines(verdict), *edge_lines(verdict)] if verdict.is_deployed else []
 
 
-def _last_line(verdict: ChangeVerdict, unpublished: str) -> str:
+def _last_line(verdict: ChangeVerdict, *remarks: str) -> str:
     """Return what is deployed, what is not, and the next command."""
     state, command = _conclusion(verdict)
     is_own_status = verdict.expected.healthy and verdict.state is not ChangeState.SUPERSEDED
     serving = serving_lines(verdict.overview.status) if is_own_status else ()
-    return _sentence(state, *serving, unpublished, command and f"try: {command}")
+    return _sentence(state, *serving, *remarks, command and f"try: {command}")
 
 
 def _sentence(*clauses: str) -> str:
@@ -183,9 +200,7 @@ def _describe_failure(verdict: ChangeVerdict) -> tuple[str, str]:
     if not verdict.is_deployed:
         return "sync failed: main is not deployed", ""
     conditions = verdict.selection.conditions
-    deployed_at = verdict.evidence.began if verdict.expected.commit else verdict.status.approved
-    is_older = all(0 < each.since < deployed_at and each.severity.needs_attention for each in conditions)
-    if conditions and is_older:
+    if conditions and all(_predates(verdict, each) for each in conditions):
         subjects = ", ".join(sorted({each.subject for each in conditions}))
         return f"sync failed: main is deployed, and the problems of {subjects} began earlier", ""
     if any(serving_lines(verdict.overview.status)):  # the line goes on with what runs instead

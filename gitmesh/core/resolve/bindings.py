@@ -264,9 +264,9 @@ def missing_value_refusal(
     return Refusal(
         Code.VALUE_MISSING,
         f"{assignment.id}.{key}",
-        "no value is set in the assignment, and there is no default"
+        "no value is set for the service, and there is no default"
         if ask
-        else "no value is set for the assignment, a label or the mesh, and there is no default",
+        else "no value is set for the service, a label or the mesh, and there is no default",
         assignment.at,
         f"no value for `{key}`",
         related=(RelatedPlace(requirement.at, "required here"),),

@@ -155,8 +155,8 @@ def test_prints_address_user_and_password_once(mesh: World, monkeypatch: pytest.
     assert "main is" in done.stderr and "main is" not in output
     assert "  notes@delphi: new, at https://notes.example.org" in output and "open-port" not in output
     assert not any(each in output for each in ("record", "because of", "tentative"))
-    *_, address, user, password = (each.split() for each in output.splitlines())
-    assert (address, user) == (["address", "https://notes.example.org"], ["user", "admin"])
+    *_, user, password, _, ending = (each.split() for each in output.splitlines())
+    assert (user, ending[-1]) == (["user", "admin"], "https://notes.example.org")
     given = [
         each.read_text() for each in mesh.root("delphi").glob("run/gitmesh/secrets/**/*") if each.is_file()
     ]

@@ -36,7 +36,7 @@ def check(folder: Path, *options: str) -> Result:
 
 def test_a_mesh_that_resolves(tmp_path: Path) -> None:
     done = check(write_mesh(tmp_path))
-    assert done.output == ("resolved: 4 assignments on 3 nodes, 10 requirements, 3 secrets\n")
+    assert done.output == ("resolved: 4 services on 3 nodes, 10 requirements, 3 secrets\n")
     assert done.exit_code == 0
 
 
@@ -136,9 +136,7 @@ def test_github_markdown_and_sarif_formats(tmp_path: Path) -> None:
     assert done.exit_code == 0
     assert json.loads(done.output)["runs"][0]["results"] == []
     for form in ("github", "markdown"):
-        assert check(write_mesh(tmp_path / form), "--format", form).output.startswith(
-            "resolved: 4 assignments"
-        )
+        assert check(write_mesh(tmp_path / form), "--format", form).output.startswith("resolved: 4 services")
 
 
 def test_github_format_writes_job_summary(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -235,7 +233,7 @@ def test_a_file_without_its_extension_is_warned_of(tmp_path: Path) -> None:
 
 def test_the_example_mesh_resolves(example_mesh: Path) -> None:
     done = check(example_mesh)
-    assert done.output.startswith("resolved: 23 assignments on 3 nodes, "), done.output
+    assert done.output.startswith("resolved: 23 services on 3 nodes, "), done.output
     assert ", 38 secrets\n" in done.output
 
 
