@@ -87,6 +87,13 @@ def test_crash_loop_is_rolled_back(booted: Lab, timed: Timed) -> None:
     run(booted, f"curl -fsS https://{SITE}/api/healthz && gitmesh rollback gitea --sync")
 
 
+def test_failed_init_job_is_quoted_instead_of_the_old_container(booted: Lab) -> None:
+    commit_variable(booted, SERVER, "GITEA__database__DB_TYPE", "postgress")
+    run(booted, f"! ({SYNC})")
+    assert "unknown database type" in run(booted, "! gitmesh status gitea")
+    run(booted, "gitmesh rollback gitea --sync")
+
+
 def test_image_update_fails_no_request(booted: Lab) -> None:
     """One service is on the edge's node with podman 4, and one on another node with podman 5."""
     run(booted, f"gitmesh node add {SECOND} --on root@{booted.addresses[SECOND]}")

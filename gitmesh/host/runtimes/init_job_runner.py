@@ -51,7 +51,7 @@ def run_init_job(root: RootDir, job: str, unit: str, digest: str, started_units:
         raise kind(job_running_message(job), Reason.AWAITS_JOB)
     root.remove(digest_file)
     if state != "active":
-        raise ContainerError(f"an init job failed; see `journalctl --unit={unit}`", Reason.START_FAILED)
+        raise ContainerError(f"the init job {job} failed", Reason.START_FAILED)
 
 
 def job_running_message(job: str) -> str:

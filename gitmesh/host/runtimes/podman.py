@@ -646,7 +646,10 @@ class PodmanRuntime:
         return last_run(self._owner.service(filled.id, container)).output
 
     def running_output(self, filled: FilledAssignment, container: str) -> RunOutput:
-        """Return the latest output of the container's current run from the journal."""
+        """Return the latest output of the container's current run, or of the init job that prevented it."""
+        for job in init_jobs_before(filled, container):
+            if failure_result(self._root, job_service_name(self._owner, filled.id, job)):
+                return self.job_output(filled, job)
         return current_output(self._owner.service(filled.id, container))
 
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
