@@ -31,7 +31,7 @@ from gitmesh.app.publish.titles import describe_files
 from gitmesh.app.workspace.checkout import find_enclosing_mesh, open_mesh, open_settings
 from gitmesh.app.workspace.clone_layout import warn_about_layout
 from gitmesh.app.workspace.deploy_hints import COMMIT_AND_SYNC
-from gitmesh.app.workspace.local_git import git_output
+from gitmesh.app.workspace.local_git import git_output, is_unpublished
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli.options import Command
 from gitmesh.cli.output.commit_hints import INCOMPLETE, PAUSING
@@ -136,6 +136,8 @@ class EditCommand(Struct, frozen=True):
         if not paths and other_work and (repeated := self._repeated_edit(clone)):
             title, paths = repeated.title, set(repeated.after)
             other_work -= paths
+        if not paths and log.up_to_date and is_unpublished(clone.folder, *log.up_to_date):
+            click.echo(next_step(open_mesh(clone.folder, quiet=True), (), is_new=False))
         if not (paths and self.options.reviews):
             return
 
@@ -274,10 +276,10 @@ class EditCommand(Struct, frozen=True):
         except DeclinedError:
             raise DeclinedError(_KEPT, COMMIT_AND_SYNC) from None
         except CommitRefusedError as error:
-            effect = "nothing was pushed"
+            effect = "nothing is pushed"
             if may_undo and self._undo(base.clone, change):
                 option = "--sync" if sync else "--pr"
-                effect = f"the edit was undone; to combine it with other edits, omit {option}"
+                effect = f"the edit was undone (to combine it with others, omit {option}), and {effect}"
             exit_refused(error.checked.refusals, error.checked.checkout.files, self.form, effect)
         except CompetingEditError as error:
             if not (may_undo and self._undo(base.clone, change)):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import gc
 import importlib
+import shlex
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -191,6 +192,7 @@ _DEPLOY = (
     *_ADD,
     ("to deploy another version of an image", "gitmesh image set NAME TAG --sync"),
 )
+_SYNC_OPTIONS = frozenset({"--yes", "-y", "--dry-run", "--pr", "--repo"})
 _URLS = ("to list the services' URLs", "gitmesh list")
 _DOMAINS = (_URLS, ("to change a service's domain", "gitmesh set NAME web.name=DOMAIN"))
 _FORWARD = (
@@ -370,6 +372,9 @@ class Commands(click.Group):
             raise UsageError(f"unknown command `{name}`{hint}", "gitmesh help --all")
         if name == "deploy" and args[1:] and not args[1].startswith("-") and not ctx.resilient_parsing:
             raise UsageError(f"`deploy` takes no name{_format_hints(_DEPLOY)}")
+        if name == "deploy" and not ctx.resilient_parsing and _SYNC_OPTIONS.intersection(args):
+            again = shlex.join(["gitmesh", "sync", "--commit", *args[1:]])
+            raise UsageError("`deploy` always asks, and runs in the clone; `sync` has these options", again)
         # Click does not tell a command which spelling asked for its help.
         ctx.meta[_IS_BRIEF] = next((each for each in args if each in ("-h", "--help")), None) == "-h"
         return super().resolve_command(ctx, args)
@@ -457,6 +462,8 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
         if isinstance(ended, click.Abort) and ended.__context__ is None:
             print_error(DeclinedError("the mesh is unchanged"))
             sys.exit(EXIT_INTERRUPTED)
+        if isinstance(ended, click.Abort) and ended.__cause__ is None and sys.stderr.isatty():
+            click.echo(err=True)  # a question has left its line open
         exit_interrupted()
     except BrokenPipeError:
         exit_broken_pipe()

@@ -54,7 +54,7 @@ def test_new_service_has_its_address_images_providers_and_chosen_values():
     values = {"env.WORKERS": 4, "env.RELAY": {"secret": "relay"}}
     plan = added(with_route(values))
     providers = {f"provider of {each}" for each in ("database", "web")}
-    chosen = {"uses", "env WORKERS", "env-file RELAY", "supplied value"}
+    chosen = {"uses", "env WORKERS", "env-file RELAY"}
     assert shown_keys(plan) == {"image", *providers, *chosen}
     assert "https://app.example.org (public)" in as_review(plan)
     assert {"title", "port 3000/tcp"} <= shown_keys(added(RETITLE))
@@ -130,3 +130,11 @@ def test_new_service_with_a_site_shows_its_other_port():
 
 def test_new_user_is_stated_once():
     assert shown_keys(plan_between({}, app(user="5:5"))) & {"user", "reads-as"} == {"user"}
+
+
+@pytest.mark.parametrize("before", [None, "plain"])
+def test_secret_variable_names_its_secret_and_no_internal_id(before):
+    old, new = ({ASSIGNMENT: {"values": {"env.RELAY": each}}} for each in (before, {"secret": "relay"}))
+    for text in visible_texts(plan_between(old if before else {}, new)):
+        assert "the secret relay" in text.replace("`", "")
+        assert "${" not in text and "env-relay" not in text

@@ -176,7 +176,7 @@ def _check_not_removed(checkout: Checkout, name: str) -> None:
         if checkout.files.keys().isdisjoint(paths):
             restore = shlex.join(("git", "restore", f"--source={commit}~", *(f":/{path}" for path in paths)))
             raise RefusedError(
-                f"{name} was removed in {commit}; to add it again with its settings, restore its assignment",
+                f"{name} was removed in {commit}; to add it again with its settings, restore its file",
                 f"{restore} && gitmesh sync --commit",
             )
 

@@ -57,15 +57,16 @@ def load_controller(
     except NotEnrolledError as error:
         if not key.exists() and not (root / NODE_FILE).exists() and find_enclosing_mesh():
             raise CommandError(
-                "in a clone, `deploy` needs a terminal and takes no options; "
-                "the controller passes --origin and --key\n"
+                "in a clone, `deploy` needs a terminal, and its options are the controller's\n"
                 f"to publish your edits and wait for them: {COMMIT_AND_SYNC}\n"
                 "to build a Dockerfile and deploy its image: gitmesh release NAME DIRECTORY\n"
                 "to wait for commits that are already pushed or merged:",
                 "gitmesh sync",
             ) from None
         raise CommandError(
-            f"no --origin was given, and {error}", "gitmesh deploy --origin URL --key FILE"
+            f"no --origin was given, and {error}\n"
+            "to deploy your edits, change to the mesh's clone; to run the controller:",
+            "gitmesh deploy --origin URL --key FILE",
         ) from None
     except FileNotFoundError:
         raise CommandError(

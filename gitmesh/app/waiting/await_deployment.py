@@ -18,7 +18,6 @@ from gitmesh.assess.expectation import Expectation
 from gitmesh.assess.gaps import GapKind
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.verdict import FINAL_GAPS, ChangeState, ChangeVerdict, Outcome
-from gitmesh.core.model.condition import Severity
 from gitmesh.report.screen import PIPE, Screen
 from gitmesh.report.status.mesh import attention_lines
 from gitmesh.report.status.verdict import closing_lines, gap_lines, stage_lines
@@ -40,6 +39,7 @@ def await_deployment(
     """
     polling = polling or Polling()
     failure, problems, site_failure = _Stopwatch(), _Stopwatch(), _Stopwatch()
+    first_seen: dict[Hashable, Cause] = {}
     with closing(sync_rounds(checkout, expected, minutes, on_waiting, polling)) as verdicts:
         for verdict in verdicts:
             failure.track([verdict.state])
@@ -56,10 +56,11 @@ def await_deployment(
             is_current = verdict.is_deployed and not verdict.evidence.awaited
             causes = verdict.selection.causes
             problems.track(map(_state_of, causes))
+            # The ending describes a failure that is soon final. Retries must not repeat one in new words.
             lasting = [
-                each
+                first_seen.setdefault(_state_of(each), each)
                 for each in causes
-                if is_current and problems.seconds(_state_of(each)) >= _silence(each, polling)
+                if is_current and problems.seconds(_state_of(each)) >= _SLOW_STEP_SECONDS
             ]
             for line in dict.fromkeys(stage_lines(verdict, lasting)):
                 on_waiting(line)
@@ -111,11 +112,6 @@ def _ends_wait(verdict: ChangeVerdict, seconds: float, polling: Polling) -> bool
 
 def _state_of(cause: Cause) -> Hashable:
     return cause.condition.key, cause.condition.severity
-
-
-def _silence(cause: Cause, polling: Polling) -> int:
-    """Return for how many seconds the cause is treated as a normal step, whose details are not shown."""
-    return _SLOW_STEP_SECONDS if cause.condition.severity is Severity.WAITING else polling.patience
 
 
 class _Stopwatch:

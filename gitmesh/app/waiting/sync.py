@@ -21,7 +21,7 @@ from gitmesh.app.waiting.pushed_change import sites_of, tolerating_earlier_failu
 from gitmesh.app.waiting.sync_rounds import Polling
 from gitmesh.app.workspace.checkout import Checkout, find_mesh_folder, open_mesh
 from gitmesh.app.workspace.clone_layout import warn_about_layout
-from gitmesh.app.workspace.deploy_hints import publish_command
+from gitmesh.app.workspace.deploy_hints import PUSH_AND_SYNC, publish_command
 from gitmesh.app.workspace.git_advice import PULL, local_rewrite_error, require_current_history
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted, last_seen_commit
 from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
@@ -147,7 +147,7 @@ def _unpushed_error(folder: Path) -> CommandError:
     require_current_history(folder)
     if reviewed_forge(folder):
         return CommandError("main has commits that are not on the forge", MOVE_TO_BRANCH)
-    head, push = open_mesh(folder, "HEAD").fetched(), "git push && gitmesh sync"
+    head, push = open_mesh(folder, "HEAD").fetched(), PUSH_AND_SYNC
     if git_output(folder, "rev-list", "-1", "HEAD..origin/main", "--"):
         behind = CommandError("main has unpushed commits and is behind origin", f"{PULL} && {push}")
         return local_rewrite_error(folder) or behind

@@ -75,7 +75,7 @@ def require_assignment(checkout: Checkout, name: str) -> Assignment:
     if module in mesh.modules and not checkout.assignments_of(module):
         if instances := sorted(each.id for each in checkout.services_running(module)):
             raise UsageError(f"`{module}` runs only as named instances: {first_and_more(instances)}")
-        raise not_found_error(f"`{module}` is not assigned to any node", mesh.broken, f"gitmesh add {name}")
+        raise not_found_error(f"no service runs the module `{module}`", mesh.broken, f"gitmesh add {name}")
     return mesh.assignments[select_id(name, mesh.assignments, "service", refused=mesh.broken)]
 
 

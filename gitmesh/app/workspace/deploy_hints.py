@@ -13,6 +13,7 @@ from gitmesh.app.workspace.checkout import find_enclosing_mesh, open_mesh
 
 COMMIT_AND_SYNC = "gitmesh sync --commit"
 """Publishes the clone's edits on any machine, with or without a terminal."""
+PUSH_AND_SYNC = "git push && gitmesh sync"
 _DEPLOY = "gitmesh deploy"
 _CONTROLLER_COMMANDS = (_DEPLOY, f"{_DEPLOY} --restored")
 
@@ -47,13 +48,13 @@ def publish_command(*, enters_clone: bool = False) -> str:
 
 def fix_for_terminal(command: str) -> str:
     """Return an error's `command`, which is written for scripts, as a person in this folder must run it."""
-    is_publishing = command.endswith(COMMIT_AND_SYNC)
-    if not (is_publishing or command in _CONTROLLER_COMMANDS):
+    publishing = next((each for each in (COMMIT_AND_SYNC, PUSH_AND_SYNC) if command.endswith(each)), "")
+    if not (publishing or command in _CONTROLLER_COMMANDS):
         return command
     if not (find_enclosing_mesh() and is_workstation()):
         return command
-    if is_publishing:
-        return command.removesuffix(COMMIT_AND_SYNC) + _DEPLOY
+    if publishing:
+        return command.removesuffix(publishing) + _DEPLOY
     from gitmesh.assess.hint import controller_hint  # imported late, because few errors need it
 
     return str(controller_hint(command, _controller_holder()))

@@ -53,6 +53,12 @@ def has_uncommitted(folder: Path, *paths: str) -> bool:
     )
 
 
+def is_unpublished(folder: Path, *paths: str) -> bool:
+    """Return whether one of `paths` has uncommitted edits, or commits that origin's main lacks."""
+    unpushed = git_output(folder, "rev-list", "-1", "origin/main..HEAD", "--", *paths)
+    return bool(unpushed) or has_uncommitted(folder, *paths)
+
+
 def ever_removed(folder: Path, tip: str, pattern: str) -> bool:
     """Return whether a commit up to `tip` removed a file matching `pattern`, or the clone lacks `tip`."""
     listed = ("log", "-1", "--format=%H", "--no-renames", "--diff-filter=D", tip, "--", pattern)

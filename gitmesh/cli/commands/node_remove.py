@@ -173,7 +173,7 @@ def remove_node(
         except OperatorNeededError as needed:
             state, waiting = needed.state, needed
         except CommitRefusedError as error:
-            exit_refused(error.checked.refusals, error.checked.checkout.files, form, "nothing was pushed")
+            exit_refused(error.checked.refusals, error.checked.checkout.files, form, "nothing is pushed")
         except BaseException as error:
             for note in removal.notes:  # the next run does not repeat those of a completed stage
                 click.echo(safe(note), err=True)

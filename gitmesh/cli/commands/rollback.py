@@ -99,6 +99,6 @@ def _print_plan(planned: Rollback, checkout: Checkout) -> None:
     if not change_options().plans_later:
         click.echo(as_review(change.plan, verbose=change_options().verbose) + "\n")
     if planned.is_serving_previous:
-        click.echo(f"{planned.service} serves a previous version now, and restarts if that is another one")
+        click.echo("its node has already restored a previous version, and restarts only if that one differs")
     if change.warnings and not change_options().plans_later:
         print_warnings(change.warnings, change.head.files)

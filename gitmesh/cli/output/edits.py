@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import click
 
 from gitmesh.app.edits.save_edits import MeshEdit, next_step, save_edit
-from gitmesh.app.workspace.local_git import has_uncommitted
+from gitmesh.app.workspace.local_git import is_unpublished
 from gitmesh.cli.output.commit_hints import is_proposing, is_syncing, print_commit_hint
 from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.refusals import refusals_text
@@ -28,10 +28,10 @@ def save_and_print(edit: MeshEdit, form: str, extra_json: Mapping[str, Json] | N
             click.echo(f"{'removed' if action == 'removed' else 'wrote'} {path}")
         elif not saved.written:
             click.echo(f"{path} is already up to date; nothing was written")
-    # An earlier run may have left the same edit uncommitted.
-    if not (saved.written or (saved.actions and has_uncommitted(saved.after.folder, *dict(saved.actions)))):
+    # An earlier run may have left the same edit unpublished.
+    if not (saved.written or (saved.actions and is_unpublished(saved.after.folder, *dict(saved.actions)))):
         return
-    for note in saved.notes:
+    for note in edit.notes if change_options().reviews else saved.notes:  # the plan has the warnings
         click.echo(f"  {note}")
     if saved.refusals and not (is_syncing() or change_options().reviews):  # both report the refusals later
         click.echo("\nstill to fix:\n")

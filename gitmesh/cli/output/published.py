@@ -39,7 +39,7 @@ def publish_and_sync(repo: Path | None, form: str, names: Sequence[str], minutes
     try:
         paths, proposal = publish_all_changes(clone, pull_request=change_options().pr)
     except CommitRefusedError as error:
-        exit_refused(error.checked.refusals, error.checked.checkout.files, form, "nothing was pushed")
+        exit_refused(error.checked.refusals, error.checked.checkout.files, form, "nothing is pushed")
     for path in paths:
         click.echo(safe(f"pushed {path}"), err=True)
     if change_options().pr:  # the pull request is the requested result

@@ -198,14 +198,14 @@ def _describe_failure(verdict: ChangeVerdict) -> tuple[str, str]:
         id_ = shlex.quote(broken[0].subject)
         return f"main is deployed, but the site of {id_} fails", f"gitmesh logs {id_}"
     if not verdict.is_deployed:
-        return "sync failed: main is not deployed", ""
+        return "failed: main is not deployed", ""
     conditions = verdict.selection.conditions
     if conditions and all(_predates(verdict, each) for each in conditions):
         subjects = ", ".join(sorted({each.subject for each in conditions}))
-        return f"sync failed: main is deployed, and the problems of {subjects} began earlier", ""
+        return f"failed: main is deployed, and the problems of {subjects} began earlier", ""
     if any(serving_lines(verdict.overview.status)):  # the line goes on with what runs instead
-        return "sync failed", ""
-    return f"sync failed: {_deployed(verdict)}, but has the problems above", ""
+        return "the deployment failed", ""
+    return f"failed: {_deployed(verdict)}, but has the problems above", ""
 
 
 def _describe_success(verdict: ChangeVerdict) -> str:
@@ -230,14 +230,13 @@ def _describe_healthy(verdict: ChangeVerdict, selected: Collection[str]) -> str:
     """Name the services and their addresses, except for the providers that only serve them."""
     status, expected = verdict.status, verdict.expected
     ids = sorted({status.lead_of(id_) for id_ in selected} - {*expected.only_serving})
+    removed = join_with_and(sorted(expected.removed), _LISTED_SERVICES)
     urls = [url for id_ in ids if id_ in status.services for url in status.services[id_].urls]
     subject = f"{join_with_and(ids, _LISTED_SERVICES)} {'are' if ids[1:] else 'is'} deployed"
     text = f"{subject if ids else _deployed(verdict)} and healthy"
     if urls:
-        text += f" at {join_with_and(urls, _LISTED_SERVICES)}"
-    if expected.removed:
-        text += f"; removed: {join_with_and(sorted(expected.removed), _LISTED_SERVICES)}"
-    return text
+        text += f"{'; sites:' if ids[1:] else ' at'} {join_with_and(urls, _LISTED_SERVICES)}"
+    return f"removed {removed}; {text}" if removed else text
 
 
 def _unforwarded_sites(verdict: ChangeVerdict) -> dict[str, str]:

@@ -63,7 +63,23 @@ def _service_values(service: ServiceSummary, differences: Sequence[Difference]) 
         unstated = (each for each in differences if each.parts or each.key != stated)
         shown = [each for each in unstated if not _follows_from_settings(service, each, settings)]
         shown = [each for each in shown if not _repeats_other_key(each, differences)]
-    return sorted(shown, key=lambda each: each.key != "image")
+    return sorted(_with_named_secrets(service, shown), key=lambda each: each.key != "image")
+
+
+def _with_named_secrets(service: ServiceSummary, differences: Sequence[Difference]) -> list[Difference]:
+    """Show a variable's secret under the name that the operator knows, instead of in a line of its own."""
+    merged = list(differences)
+    for supplied in (each for each in differences if each.key == "supplied value"):
+        references = [f"${{{service.id}.{part}}}" for part in supplied.parts]
+        old, new = (name and f"the secret {name}" for name in (supplied.old, supplied.new))
+        variables = [each for each in merged if each.old in references or each.new in references]
+        for each in variables:
+            was = old if each.old in references else each.old
+            now = new if each.new in references else each.new
+            merged[merged.index(each)] = replace(each, old=was, new=now)
+        if len(variables) >= len(references):
+            merged.remove(supplied)
+    return merged
 
 
 def _describes_new_service(service: ServiceSummary, difference: Difference) -> bool:

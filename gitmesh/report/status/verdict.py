@@ -83,17 +83,17 @@ def stage_lines(verdict: ChangeVerdict, lasting: Collection[Cause], *, folds: bo
     """Yield what the change waits for. Only `lasting` failures and starts are described in detail."""
     if verdict.gaps_of(GapKind.UNDEPLOYED) and not (verdict.is_deployed or verdict.status.controller):
         yield "no node runs the controller, so CI or a git hook must deploy main"
-    failures = {each.condition for each in lasting}
+    failures = {each.condition.key: each for each in lasting}
     for cause in fold_causes(verdict.selection.causes) if folds else verdict.selection.causes:
         condition, others = cause.condition, f" (and {len(cause.alike)} more)" * bool(cause.alike)
         stage = _STAGES.get(condition.reason, "{subject} {message}")
-        is_slow_start = stage == _STARTING and condition in failures
+        is_slow_start = stage == _STARTING and condition.key in failures
         if is_slow_start and condition.severity is Severity.WAITING:
             yield f"still waiting: {describe_cause(cause)}{others}"
         elif condition.severity is Severity.WAITING or condition.reason is Reason.CREDENTIAL_EXPOSED:
             yield stage.format(subject=condition.subject, message=condition.message) + others * ("{" in stage)
-        elif condition.severity is Severity.OVERDUE or condition in failures:
-            yield describe_cause(cause) + others
+        elif condition.severity is Severity.OVERDUE or condition.key in failures:
+            yield describe_cause(failures.get(condition.key, cause)) + others
     for gap in _unexplained(verdict):
         if gap.kind is GapKind.EDGE_DOWN:
             yield f"asking {gap.subject} whether it is serving"

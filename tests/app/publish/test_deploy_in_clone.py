@@ -153,3 +153,24 @@ def test_status_words_its_hint_for_the_reader(world):
 def test_a_hint_about_the_controller_names_its_node(world):
     git(world.bare, "update-ref", "-d", "refs/heads/deploy")
     assert "try: gitmesh deploy  # as root on delphi" in typed(world, "status")[1]
+
+
+@pytest.mark.parametrize("option", ["--yes", "--dry-run"])
+def test_option_of_sync_gets_the_command_that_takes_it(world, option):
+    code, said = typed(world, f"deploy {option}")
+    assert code == 2 and f"{COMMIT_AND_SYNC} {option}" in said and is_edit_kept(world), said
+
+
+def test_verbose_shows_the_steps_before_the_question(world):
+    code, said = typed(world, "deploy --verbose", b"y\n")
+    assert code == 0 and said.index("recreate") < said.index(QUESTION.decode()), said
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_setting_an_unpublished_value_again_ends_with_how_to_deploy_it(world, is_committed):
+    world.edit("mesh.yaml", ["ask-to-deploy"], True)
+    world.edit("mesh.yaml", ["gitmesh"], "0.7.0")
+    if is_committed:
+        git(world.mesh, "commit", "-qam", "unpushed")
+    _, said = typed(world, "set notes env.GREETING=welcome", patches=on_machine(world.folder))
+    assert said.split()[-2:] == ["gitmesh", "deploy"], said

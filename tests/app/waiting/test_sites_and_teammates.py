@@ -199,7 +199,7 @@ def test_a_failure_says_its_cause_once_and_ends_with_what_serves(change, nodes):
     nodes.report(reports(athens=broken))
     text = change(1, "text")
     assert text.count("CAUSE") == text.count("previous version") == 1
-    assert text.splitlines()[-1].startswith("sync failed") and "previous version" in text.splitlines()[-1]
+    assert "failed" in text.splitlines()[-1] and "previous version" in text.splitlines()[-1]
 
 
 def test_a_timeout_ends_with_the_command_that_resumes_the_wait(change, nodes):
