@@ -33,6 +33,7 @@ _Altered = Mapping[str, frozenset[RevisionPart]]
 _Files = Mapping[str, bytes]
 _Revisions = Mapping[str, Revision]
 _Sides = tuple[Checkout | None, Checkout | None]
+_ARRIVALS = (HistoryEvent.MOVED, HistoryEvent.ADDED)
 
 
 class _Effect(Struct, frozen=True):
@@ -57,7 +58,7 @@ def find_scope(cache: Path, change: MergedChange, history: ServiceHistory) -> Me
     entries = history.entries(lambda _: True, after=approval.seq - 1)
     events = {each.service: each.event for each in entries if each.approval == approval.seq}
     before, after = edits.before.mesh, edits.after.mesh
-    parts = _under_deployed_leads(own.altered, deployed, events)
+    parts = _under_deployed_leads(own.altered, deployed, events, new)
     if parts:  # its success must also hold for a service in which it only undoes an undeployed change
         undone = (own.altered.keys() - deployed.keys()) & after.assignments.keys()
         parts |= {id_: own.altered[id_] for id_ in sorted(undone)}
@@ -66,8 +67,8 @@ def find_scope(cache: Path, change: MergedChange, history: ServiceHistory) -> Me
             parts[id_] -= {RevisionPart.HOSTS}
     assigned = [id_ for id_ in parts if id_ in after.assignments]
     running = [id_ for id_ in assigned if not after.assignments[id_].stopped]
-    # Another change of the same deployment may have moved the service.
-    moved = (id_ for id_ in parts.keys() - assigned if events.get(id_) is HistoryEvent.MOVED)
+    # Another change of the same deployment may have moved the service, even before its first start.
+    moved = (id_ for id_ in parts.keys() - assigned if events.get(id_) in _ARRIVALS)
     meant_to_run = {each.module for each in after.assignments.values() if not each.stopped}
     running += sorted(id_ for id_ in moved if module_of(id_) in meant_to_run)
     secrets = [id_ for id_ in parts if module_of(id_) in own.with_secrets]
@@ -176,13 +177,16 @@ def _belong_to_services(paths: Sequence[str], edits: ChangeEdits, history: Servi
 
 
 def _under_deployed_leads(
-    altered: _Altered, deployed: _Altered, events: Mapping[str, HistoryEvent]
+    altered: _Altered, deployed: _Altered, events: Mapping[str, HistoryEvent], new: _Revisions
 ) -> dict[str, frozenset[RevisionPart]]:
     """Name moved services by their new leads, and drop those that another change has restored meanwhile."""
     moved = {module_of(id_): id_ for id_, event in events.items() if event is HistoryEvent.MOVED}
+    added = {module_of(id_): id_ for id_, event in events.items() if event is HistoryEvent.ADDED}
     found: dict[str, frozenset[RevisionPart]] = {}
     for id_, parts in altered.items():
         lead = id_ if id_ in events or RevisionPart.COPIES not in deployed.get(id_, ()) else None
+        if id_ not in deployed and id_ not in new:  # it left that node before it was deployed
+            lead = moved.get(module_of(id_)) or added.get(module_of(id_))
         if (lead := lead or moved.get(module_of(id_))) and lead in deployed:
             found[lead] = found.get(lead, frozenset()) | parts
     return found
