@@ -14,6 +14,8 @@ from gitmesh.repo.git.run import query_git
 ROLE_VARIABLE = "GITMESH_CONTROLLER"
 CI, STANDBY = "ci", "unless-ci"
 """The variable's values in the workflow and in the node's job."""
+STATUS_TOKEN_VARIABLE = "GITMESH_FORGE_LOGIN_FILE"  # noqa: S105 - not a secret
+"""Set in the controller's job by `gitmesh forge token`. Without it, a deploy loads no forge client."""
 CI_TRAILER = "Controller: ci"
 _YIELD_SECONDS = 3 * 86400
 """A daily workflow renews the deploy at least every second day, so an older one means that CI stopped."""

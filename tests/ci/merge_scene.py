@@ -3,8 +3,9 @@
 import time
 from contextlib import contextmanager
 
-from gitmesh.app.ci import COMMENTS_VARIABLE, STATUS_TOKEN_VARIABLE
+from gitmesh.app.ci import COMMENTS_VARIABLE
 from gitmesh.app.ci.feedback import deploy_with_feedback, has_pending_feedback
+from gitmesh.deploy.standby import STATUS_TOKEN_VARIABLE
 from gitmesh.forge.connect import open_forge
 from tests.cli.mesh_setup import gitmesh
 from tests.deploy.replicated_shop import running_shop

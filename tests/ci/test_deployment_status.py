@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from gitmesh.app.ci import COMMENTS_VARIABLE, STATUS_TOKEN_VARIABLE
+from gitmesh.app.ci import COMMENTS_VARIABLE
 from gitmesh.cli.main import cli
+from gitmesh.deploy.standby import STATUS_TOKEN_VARIABLE
 from gitmesh.forge.connect import open_forge
 from gitmesh.trust.keys import SigningKey, write_key
 from tests.cli.mesh_setup import file_contents, gitmesh

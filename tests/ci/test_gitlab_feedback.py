@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.app.ci import STATUS_TOKEN_VARIABLE
 from gitmesh.app.ci.feedback import deploy_with_feedback
 from gitmesh.app.ci.ledger import FeedbackLedger
 from gitmesh.app.ci.plan_comment import relay_check_output
+from gitmesh.deploy.standby import STATUS_TOKEN_VARIABLE
 from gitmesh.forge.connect import open_forge
 from tests.forge.mock_forges import TOKEN, MockForge, running_mock
 from tests.world import World

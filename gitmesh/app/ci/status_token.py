@@ -10,7 +10,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from gitmesh.app.ci import COMMENTS_VARIABLE, STATUS_TOKEN_VARIABLE
+from gitmesh.app.ci import COMMENTS_VARIABLE
 from gitmesh.app.edits.save_edits import MeshEdit, edit_errors
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.hand import hand_secret
@@ -18,6 +18,7 @@ from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.controller_job import is_deploy
 from gitmesh.core.model.reference import with_placeholders
+from gitmesh.deploy.standby import STATUS_TOKEN_VARIABLE
 from gitmesh.forge.base import Forge
 from gitmesh.forge.client import ApiClient
 from gitmesh.forge.connect import open_forge

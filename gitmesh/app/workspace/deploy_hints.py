@@ -6,7 +6,6 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from gitmesh.app.ci import STATUS_TOKEN_VARIABLE
 from gitmesh.app.errors import CommandError, expected_errors
 from gitmesh.app.log import is_attended
 from gitmesh.app.workspace.checkout import find_enclosing_mesh, open_mesh
@@ -21,7 +20,7 @@ _CONTROLLER_COMMANDS = (_DEPLOY, f"{_DEPLOY} --restored")
 def is_workstation(root: Path = Path("/")) -> bool:
     """Return whether this process is certainly not the controller."""
     # Imported late, because only a terminal needs them.
-    from gitmesh.deploy.standby import ROLE_VARIABLE
+    from gitmesh.deploy.standby import ROLE_VARIABLE, STATUS_TOKEN_VARIABLE
     from gitmesh.host.node.home import CONTROLLER_CACHE
     from gitmesh.host.node.installation import CONTROLLER_KEY
 

@@ -15,7 +15,6 @@ import click
 from click.core import ParameterSource
 from msgspec.structs import replace
 
-from gitmesh.app.ci import STATUS_TOKEN_VARIABLE
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.controller import load_controller, run_deploy, unfinished_rollouts
 from gitmesh.app.log import is_attended, warn
@@ -31,7 +30,7 @@ from gitmesh.deploy.pending import expiry_warning
 from gitmesh.deploy.poll import poll_origin
 from gitmesh.deploy.remote_state import describe_pending_root
 from gitmesh.deploy.run import Controller, DeployResult
-from gitmesh.deploy.standby import LeftToCiError
+from gitmesh.deploy.standby import STATUS_TOKEN_VARIABLE, LeftToCiError
 from gitmesh.text.safe import safe
 from gitmesh.text.wording import MANY_NODES, join_with_and, pluralize
 from gitmesh.trust.documents import node_ref, shard_ref

@@ -19,13 +19,14 @@ import pytest
 from click.testing import CliRunner
 
 import gitmesh
-from gitmesh.app.ci import COMMENTS_VARIABLE, STATUS_TOKEN_VARIABLE
+from gitmesh.app.ci import COMMENTS_VARIABLE
 from gitmesh.app.ci.feedback import deploy_with_feedback
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import handling_warnings
 from gitmesh.app.remote.ssh import HostDownError
 from gitmesh.app.remote.waker import START_DEPLOY, Waker
 from gitmesh.cli.main import cli
+from gitmesh.deploy.standby import STATUS_TOKEN_VARIABLE
 from gitmesh.forge.connect import open_forge
 from gitmesh.host.node.home import REPORT_REQUEST
 from gitmesh.host.operate.boot import boot
