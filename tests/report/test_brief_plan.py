@@ -132,9 +132,9 @@ def test_new_user_is_stated_once():
     assert shown_keys(plan_between({}, app(user="5:5"))) & {"user", "reads-as"} == {"user"}
 
 
-@pytest.mark.parametrize("before", [None, "plain"])
-def test_secret_variable_names_its_secret_and_no_internal_id(before):
-    old, new = ({ASSIGNMENT: {"values": {"env.RELAY": each}}} for each in (before, {"secret": "relay"}))
+@pytest.mark.parametrize(("key", "before"), [("env.API_KEY", None), ("env.RELAY", "plain")])
+def test_secret_variable_names_its_secret_and_no_internal_id(key, before):
+    old, new = ({ASSIGNMENT: {"values": {key: each}}} for each in (before, {"secret": "relay"}))
     for text in visible_texts(plan_between(old if before else {}, new)):
-        assert "the secret relay" in text.replace("`", "")
-        assert "${" not in text and "env-relay" not in text
+        assert "→ the secret relay" in text.replace("`", "")
+        assert "${" not in text and "supplied value" not in text

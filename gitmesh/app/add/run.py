@@ -289,6 +289,9 @@ def find_proposed(
             continue
         proposed = head.with_files({path: change.after.files.get(path) for path in change.paths})
         resolution, refused = proposed.resolve()
+        if refused and request.wishes != AssignOptions():  # the options may be its correction
+            warn(safe(f"warning: the branch {branch} also adds {name}@{node}, but is refused; delete it"))
+            continue
         switch = shlex.join(("git", "-C", str(request.folder), "switch", branch))
         if not refused and _has_other_options(request, proposed, node, listener, module_changes):
             raise CommandError(

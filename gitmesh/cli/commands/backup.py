@@ -133,6 +133,7 @@ def enable(
             folder=folder, url=url, key_file=storage_key, settings=settings, confirm=confirm, offer=offer
         )
         steps, status = commit_settings(request, prompt_for_secret if is_interactive() else None), None
+        pending = bool(steps)
         if wait and not steps:
             command_progress().stage("Wait for the first backups. They continue if you stop waiting.")
             status = await_first_points(folder, wait, command_progress().update)
@@ -167,6 +168,8 @@ def enable(
             "Any node can delete these backups. To prevent that, use versioned or append-only storage."
         )
     _print(f"next: {each}" for each in steps)
+    if pending:
+        click.echo("these settings are not deployed until their pull request is merged")
 
 
 @backup.command(epilog="Example: gitmesh backup run gitea")

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.edits.save_edits import DryRunError, file_actions, recording_writes
 from gitmesh.app.errors import CommandError, DeclinedError, expected_errors
+from gitmesh.app.log import if_interrupted, interruption_effect
 from gitmesh.app.workspace.checkout import open_settings
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.cli.options import Command
@@ -88,6 +89,7 @@ def _ask(planned: ChangePlan, name: str, base: Base) -> None:
     options = change_options()
     if options.pr or (options.sync and not (options.has_concern or planned.may_lose_data)):
         return
+    if_interrupted(interruption_effect() or "this change was not deployed")
     # A long plan pushes its risks off the screen.
     counts = {"risk": len(planned.plan.risks) if planned.plan else 0, "new warning": len(planned.warnings)}
     concerns = " and ".join(pluralize(count, word) for word, count in counts.items() if count)

@@ -76,7 +76,8 @@ def _with_named_secrets(service: ServiceSummary, differences: Sequence[Differenc
         for each in variables:
             was = old if each.old in references else each.old
             now = new if each.new in references else each.new
-            merged[merged.index(each)] = replace(each, old=was, new=now)
+            has_plain_side = not {each.old, each.new} <= {None, *references}
+            merged[merged.index(each)] = replace(each, old=was, new=now, is_text=has_plain_side)
         if len(variables) >= len(references):
             merged.remove(supplied)
     return merged

@@ -92,6 +92,19 @@ def test_a_repetition_keeps_its_pull_request_and_a_correction_goes_to_its_branch
     assert b"MINE" in corrected.files["modules/notes/module.yaml"]
 
 
+def test_options_that_correct_a_refused_proposal_get_a_new_one(world, nodes):
+    refused = propose(world, "--pr")
+    git(world.mesh, "switch", "-q", refused)
+    world.write("assignments/athens/notes.yaml", "values: {unknown: 1}\n")
+    git(world.mesh, "commit", "-qam", "Break it")
+    git(world.mesh, "push", "-q", "origin", refused)
+    git(world.mesh, "switch", "-q", "main")
+
+    assert propose(world) == refused
+    corrected = open_mesh(world.bare, propose(world, "--pr", "--set=env.COLOUR=two"))
+    assert corrected.mesh.assignments["notes@athens"].values == {"env.COLOUR": "two"}
+
+
 def test_the_service_on_another_node_is_not_the_addition(world, nodes):
     nodes.report(status(node("athens", **runs("notes@athens")), node("sparta", **runs("postgres@sparta"))))
     assert add(world, "notes@athens")["result"] == "running"

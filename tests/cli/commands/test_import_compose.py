@@ -76,7 +76,8 @@ def test_one_command_makes_a_module_that_resolves(mesh: Path, forge: Path) -> No
     assert [re.split("[:;]", each)[0] for each in lines if not each.startswith(" ")] == [
         "imported", "needs review", "left out", "wrote modules/forge/module.yaml",
         "wrote modules/forge/imported.yaml", "wrote assignments/athens/forge.yaml",
-        "values that were not recognised as secrets are written in plain text", "next",
+        "values that were not recognised as secrets are written in plain text",
+        "the edit is not deployed yet",
         "directories without a `place` start empty",
         "to keep the data of the running containers, run this before you commit",
     ]  # fmt: skip
