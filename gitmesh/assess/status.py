@@ -234,6 +234,8 @@ class MeshStatus(Struct, frozen=True):
     """Whether the clone's mesh.yaml has no `backup` section."""
     lacks_webhooks: bool = False
     """Whether the clone's mesh.yaml has no `notify` section."""
+    lacks_request_log: bool = False
+    """Whether the clone's mesh.yaml leaves `request-log` off."""
     lacks_error_excerpts: bool = False
     """Whether the clone's mesh.yaml leaves `error-excerpts` off."""
     watcher_commands: Sequence[str] = ()

@@ -427,3 +427,5 @@ def test_verdict_suggests_a_command_for_the_delaying_service():
     paused = Condition("db@athens", Reason.ASSIGNMENT_PAUSED, "", Severity.PAUSED)
     assert delay_hints(Outcome.TIMED_OUT, [paused, STARTING])[0].endswith("gitmesh logs web@athens")
     assert delay_hints(Outcome.INCOMPLETE, [STARTING, paused])[0].endswith("gitmesh resume db@athens")
+    node_paused = Condition("athens", Reason.NODE_PAUSED, "is paused")
+    assert delay_hints(Outcome.INCOMPLETE, [node_paused])[0].endswith("gitmesh node resume athens")

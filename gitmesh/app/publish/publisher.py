@@ -31,6 +31,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.repo.git.approved_commit import approved_commit, fetch_deployed
 
 _CONTINUES = "what was pushed is on main, and its deployment continues"
+_ON_BRANCH = "this change is only on the branch {}; to open its pull request, run the command again"
 _PUSH_ATTEMPTS = 5
 _PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
 """Matches a push to a protected branch being rejected by GitHub, GitLab, Gitea or Forgejo."""
@@ -129,7 +130,7 @@ def publish(base: Base, change: MeshChange) -> PushedBranch | None:
         scratch = Scratch(clone, worktree, base.start)
         scratch.commit(change.message, change.files)
         branch, link = _push_with_retries(base, scratch, change)
-        if_interrupted(_CONTINUES if branch == "main" else f"this change waits for the merge of {branch}")
+        if_interrupted(_CONTINUES if branch == "main" else _ON_BRANCH.format(branch))
         commit = scratch.head
 
     discard_own_files(clone, change)

@@ -164,6 +164,7 @@ def status_of(
         issued=head.deploy.issued,
         services=with_findings(service_facts(declared.values(), published.record), images),
         lacks_backup_settings=mesh.backup is None,
+        lacks_request_log=not mesh.request_log,
         lacks_error_excerpts=not mesh.error_excerpts,
         lacks_webhooks=not mesh.notify,
         is_demo=demo_folder(published.checkout.folder) is not None,

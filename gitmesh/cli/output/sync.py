@@ -39,6 +39,7 @@ _UNFINISHED = {
 }
 _SERVICE_HINTS = {
     (Outcome.INCOMPLETE, Reason.ASSIGNMENT_PAUSED): "to end the pause: gitmesh resume",
+    (Outcome.INCOMPLETE, Reason.NODE_PAUSED): "changes wait for the pause; to end it: gitmesh node resume",
     (Outcome.TIMED_OUT, Reason.STARTING): "to see why it is still starting: gitmesh logs",
 }
 _LISTED_SERVICES = 3

@@ -222,8 +222,9 @@ def diagnosis_lines(status: MeshStatus, names: Sequence[str]) -> list[str]:
     if not chosen:
         return []
     name = "NAME" if chosen[1:] else chosen[0]
+    requests = f"failed requests: gitmesh logs {name} --requests --errors"
     return [
-        f"failed requests: gitmesh logs {name} --requests --errors",
+        *(() if status.lacks_request_log else (requests,)),
         f"live usage:      gitmesh top {name}",
         f"deployments:     gitmesh history {name}",
     ]

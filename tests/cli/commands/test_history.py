@@ -344,10 +344,14 @@ def test_incomplete_clones_list_what_they_have(world, tmp_path):
     assert history(world, "web", repo=shallow) == entries
 
 
-def test_status_of_a_site_leads_to_its_requests(world):
+@pytest.mark.parametrize("is_logged", [True, False])
+def test_status_of_a_site_leads_to_its_requests(world, is_logged):
     write_version(world, 1)
     deploy(world)
-    for names, has_pointer in ((["gitea"], True), (["web"], False), (["athens"], False), ([], False)):
+    if is_logged:
+        world.edit("mesh.yaml", ["gitmesh"], "0.6.0")
+        world.edit("mesh.yaml", ["request-log"], True)
+    for names, has_pointer in ((["gitea"], is_logged), (["web"], False), (["athens"], False), ([], False)):
         text = gitmesh("status", *names, "--repo", world.mesh).stdout
         assert text and ("gitmesh logs gitea --requests --errors" in text) == has_pointer
 
