@@ -202,7 +202,9 @@ MOVES_HISTORY = {
         AFTER_GUARDS,
         "app/forge_setup/mesh_files.py deploy/remote_state.py deploy/replay.py deploy/restore.py",
     ),
-    "git push": Advice("", COMMIT, AFTER_GUARDS, "app/publish/base.py app/waiting/sync.py cli/demo_story.py"),
+    "git push": Advice(
+        "", COMMIT, AFTER_GUARDS, "app/publish/base.py app/workspace/deploy_hints.py cli/demo_story.py"
+    ),
     "git rebase --autostash --fork-point origin/main": Advice(
         "", f"{COMMIT}; git fetch -q", WITH_MAIN, ADVISER, " && git push origin HEAD:main"
     ),
