@@ -55,6 +55,7 @@ GENERATORS = {
         "_in_container(server, _PROGRAMS['mariadb'].stamp, **words)",
         "_stop(source, ['forge-server-1'])",
     ),
+    "host/node/firewall.py": ("_insert_command(_DNS_RULES, is_saved=True)",),
     "host/pull/poll_script.py": (
         "poll_script(Path('/'), [PollStep(5), PollStep(10), PollStep(20, True)], watched)",
     ),
@@ -98,6 +99,8 @@ ACCEPTED = {
     "docker inspect $(docker ps -q)": "SC2046",
     "kill -s $signal $left": "SC2086",
     "*/accept_ra": "SC2013,SC2035",
+    # A firewall rule is meant to split into arguments.
+    "tables -I $rule": "SC2086",
     # Only the presence of a file matters.
     "ls /var/lib/mesh |": "SC2012",
     "vx lost+found": "SC2010",

@@ -34,6 +34,13 @@ from gitmesh.core.model.behind_proxy import BEHIND_PROXY, DEFAULT_PORT, is_on_lo
 from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Mesh
+from gitmesh.host.node.firewall import (
+    SAVED_RULES,
+    Traffic,
+    allow_dns_commands,
+    iptables_blockers,
+    nft_blockers,
+)
 from gitmesh.host.node.home import ETC, TIMER, UNITS
 from gitmesh.host.node.installation import NODE_FILE
 from gitmesh.host.node.ipv6 import PRINT_PUBLIC_ADDRESS
@@ -54,8 +61,11 @@ _TESTED_PLATFORMS = ("debian 12 on x86_64", "debian 13 on x86_64")
 _UNINSTALL_DOC = "`gitmesh help manage-nodes uninstall-gitmesh`"
 _RESTORE_DOC = "`gitmesh help disaster-recovery restore-the-first-node`"
 
-IPV6_SURVEY = f"""{PRINT_PUBLIC_ADDRESS}
-{UFW_IS_ENABLED} || ip6tables -S FORWARD | sed -n 's/^-P FORWARD DROP/ipv6-forwarding dropped/p'"""
+NETWORK_SURVEY = f"""{PRINT_PUBLIC_ADDRESS}
+iptables --wait --list-rules | sed 's/^/ipv4-rule /'
+ip6tables --wait --list-rules | sed 's/^/ipv6-rule /'
+nft --json --terse list ruleset | sed 's/^/nft-ruleset /'; echo
+test ! -e {SAVED_RULES} || echo 'saved-rules there'"""
 _EXTRA_SURVEY = r"""echo "hostname $(uname -n)"
 for each in $(hostname -I); do echo "address $each"; done
 sed -n 's/^ *[0-9]*: [0-9A-F]*:\([0-9A-F]*\) [0-9A-F:]* 0A .*/listens \1/p' /proc/net/tcp /proc/net/tcp6
@@ -69,7 +79,7 @@ for each in {git_home}/*.git; do
 done
 test -d {repo}/gitmesh && test ! -e /{timer} && echo "restored files"
 ls /var/lib/mesh | sed 's/^/data /'
-{print_ipv6}
+{network}
 {ufw_is_enabled} && echo "ufw active"
 ufw status | sed -n 's/  *LIMIT .*//p' | sed 's/^/ufw-limits /'
 for each in docker firewalld nftables; do systemctl -q is-active $each && echo "beside $each"; done
@@ -151,7 +161,7 @@ def survey_first_node(host: str, name: str) -> Survey:
     more = _EXTRA_SURVEY.format(
         plain_keys=LIST_SSH_KEYS,
         ufw_is_enabled=UFW_IS_ENABLED,
-        print_ipv6=IPV6_SURVEY,
+        network=NETWORK_SURVEY,
         node_file=NODE_FILE,
         git_home=GIT_HOME,
         moved=MOVED_REF,
@@ -382,10 +392,22 @@ def setup_warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
                 "ufw limits the rate of SSH connections, which makes git fail intermittently: "
                 f"run `ufw allow {rule}` on the machine"
             )
+    yield from firewall_warnings(survey)
     if firewalls := survey.all("beside"):
         yield (
             f"{', '.join(firewalls)} may block container ports: run `gitmesh doctor` on the node after setup"
         )
+
+
+def firewall_warnings(survey: Survey) -> Iterator[str]:
+    """Yield the fix for each firewall that blocks containers, given the facts of `NETWORK_SURVEY`."""
+    listed, ruleset = "\n".join(survey.all("ipv4-rule")), survey.one("nft-ruleset")
+    is_saved = bool(survey.one("saved-rules"))
+    for each in (*iptables_blockers(listed, tuple(Traffic), is_saved=is_saved), *nft_blockers(ruleset)):
+        if each.firewall != "ufw":  # setup offers to add its rules
+            yield f"{each.firewall} blocks container traffic; on the machine, run:\n  {each.command}"
+    for command in allow_dns_commands(listed, ruleset, is_saved=is_saved):
+        yield f"the firewall may block container DNS; on the machine, run:\n  {command}"
 
 
 def _certificate_warnings(first: FirstMachine) -> Iterator[str]:
@@ -428,7 +450,7 @@ def _ipv6_warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
 
 
 def should_enable_ipv6(survey: Survey, public: str | None, domain: str | None) -> bool:
-    """Return whether a new node is meant to serve IPv6, given the facts of `IPV6_SURVEY`.
+    """Return whether a new node is meant to serve IPv6, given the facts of `NETWORK_SURVEY`.
 
     An AAAA record decides. Without one, a machine in a private network may rely on NAT to stay hidden.
     """
@@ -438,7 +460,12 @@ def should_enable_ipv6(survey: Survey, public: str | None, domain: str | None) -
         return True
     addresses = _resolve_host(public) if public else set()
     is_public = bool(addresses) and not any(map(is_private_address, addresses))
-    return is_public and not survey.one("ipv6-forwarding")
+    listed = "\n".join(survey.all("ipv6-rule"))
+    blockers = (
+        *iptables_blockers(listed, (Traffic.INBOUND,), doubts=True, ipv6=True),
+        *nft_blockers(survey.one("nft-ruleset"), doubts=True, families=("ip6", "inet")),
+    )
+    return is_public and all(each.firewall.startswith("ufw") for each in blockers)
 
 
 def _resolve_host(name: str) -> set[str]:

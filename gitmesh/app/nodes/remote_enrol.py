@@ -16,7 +16,7 @@ from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_command
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.install import Survey, install_if_missing, parse_facts
-from gitmesh.app.nodes.preflight import IPV6_SURVEY, should_enable_ipv6
+from gitmesh.app.nodes.preflight import NETWORK_SURVEY, firewall_warnings, should_enable_ipv6
 from gitmesh.app.remote.access import HERE, Route
 from gitmesh.app.remote.shell_steps import ShellStep, StepCallback
 from gitmesh.app.remote.ssh import run_as_root, run_showing_errors
@@ -110,7 +110,7 @@ def _detect_architecture(host: str) -> str:
 def with_network_settings(checkout: Checkout, file: NodeFile, host: str) -> NodeFile:
     """Record the addresses of `host`, replacing those of an earlier machine, and choose its IPv6 setting."""
     try:
-        output = ShellStep(host, f"{PRINT_INTERFACES}\n{IPV6_SURVEY}").run()
+        output = ShellStep(host, f"{PRINT_INTERFACES}\n{NETWORK_SURVEY}").run()
     except CommandError:
         return file  # keep the enrolment
     mesh, addresses = checkout.mesh, stable_addresses(output)
@@ -118,7 +118,10 @@ def with_network_settings(checkout: Checkout, file: NodeFile, host: str) -> Node
     file = file.drop(INTERFACE_ADDRESSES)
     if addresses and gate.allows(KeyScope.NODE, INTERFACE_ADDRESSES):
         file = file.put({INTERFACE_ADDRESSES: addresses})
-    return _with_ipv6_setting(mesh, file, Survey(Route(host), parse_facts(output)), gate)
+    survey = Survey(Route(host), parse_facts(output))
+    for each in firewall_warnings(survey):
+        warn(f"note: {each}")
+    return _with_ipv6_setting(mesh, file, survey, gate)
 
 
 def _with_ipv6_setting(mesh: Mesh, file: NodeFile, survey: Survey, gate: KeyGate) -> NodeFile:

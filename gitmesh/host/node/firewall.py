@@ -2,14 +2,15 @@
 
 Blocked ports still respond locally, so this module reads the rules instead of probing. Traffic is certainly
 blocked if a chain drops by default and no rule could accept it, and possibly blocked if no rule certainly
-accepts it. The glance uses this module, so keep its imports light.
+accepts it. A chain drops by default through its policy, or through a rule that drops or rejects everything.
+The glance uses this module, so keep its imports light.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum
 from functools import partial
@@ -27,10 +28,11 @@ _Chains = Mapping[str, Sequence[str]]
 """The targets (`_ACCEPT` or a chain name) to which each chain may send a given packet."""
 _LOCAL_INTERFACES = ("lo", "podman", "cni-", "docker", "br-", "virbr")
 """Name prefixes of interfaces that carry no traffic from other machines."""
-_SAVE_IPTABLES_HINT, _SAVE_NFT_HINT = (
-    "  # also add this to your saved rules",
-    "  # also add this to /etc/nftables.conf",
-)
+_SAVE_NFT_HINT = "  # also add this to /etc/nftables.conf"
+SAVED_RULES, _SAVED_RULES_IPV6 = Path("/etc/iptables/rules.v4"), Path("/etc/iptables/rules.v6")
+"""The files that netfilter-persistent loads at boot, for example on Oracle Cloud's Ubuntu images."""
+_COMMENT = r'--comment (?:"(?:\\.|[^"\\])*"|\S+)'
+_DNS_RULES = tuple(f"INPUT -i podman+ -p {each} --dport 53 -j ACCEPT" for each in ("udp", "tcp"))
 
 
 class Traffic(Enum):
@@ -51,13 +53,27 @@ def ufw_allow(*, ipv6: bool = False) -> dict[Traffic, str]:
     chain, file = ("ufw6-after-forward", "after6.rules") if ipv6 else ("ufw-after-forward", "after.rules")
     # `route allow out` would also open unpublished ports, and a line in before.rules would override the
     # administrator's `route deny`.
-    line = f"-A {chain} {Traffic.INBOUND.value}"
-    # The edit is idempotent and relies only on lines that every rules file has.
-    edit = rf"/^{line}$/d; /^\*filter/,/^COMMIT/s/^COMMIT/{line}\n&/"
+    edit = _sed_append(f"-A {chain} {Traffic.INBOUND.value}")
     return {
         Traffic.INBOUND: f"sed -i '{edit}' /etc/ufw/{file}",
         Traffic.OUTBOUND: "ufw route allow in on podman+",
     }
+
+
+def _sed_append(line: str) -> str:
+    """Return an idempotent sed script that adds `line`. It relies only on lines that every rules file has."""
+    return rf"/^{line}$/d; /^\*filter/,/^COMMIT/s/^COMMIT/{line}\n&/"
+
+
+def _insert_command(rules: Iterable[str], *, is_saved: bool, ipv6: bool = False) -> str:
+    """Return the command that puts `rules` first in their chains, also in the saved rules if `is_saved`."""
+    program, file = ("ip6tables", _SAVED_RULES_IPV6) if ipv6 else ("iptables", SAVED_RULES)
+    if not is_saved:
+        inserts = " && ".join(f"sudo {program} -I {each}" for each in rules)
+        return f"{inserts}  # also add this to your saved rules"
+    # `netfilter-persistent save` would also store podman's chains, with addresses that change.
+    save = f'sudo sed -i "{_sed_append("-I $rule")}" {file}'
+    return f"for rule in {' '.join(map(repr, rules))}; do sudo {program} -I $rule && {save}; done"
 
 
 class BlockingRule(Struct, frozen=True):
@@ -100,31 +116,85 @@ def blocking_rules(*, doubts: bool = False) -> tuple[BlockingRule, ...]:
     needed = tuple(Traffic) if own_table else (Traffic.INBOUND,)
     listed = _stdout_or_empty("iptables", "--wait", "--list-rules")
     found = [
-        *iptables_blockers(listed, needed, uplinks, doubts=doubts),
+        *iptables_blockers(listed, needed, uplinks, doubts=doubts, is_saved=SAVED_RULES.exists()),
         *nft_blockers(ruleset, uplinks, doubts=doubts),
     ]
     if Path("/", CONNECT_SCRIPT).exists():
         listed = _stdout_or_empty("ip6tables", "--wait", "--list-rules")
-        found += iptables_blockers(listed, needed, doubts=doubts, ipv6=True)
+        is_saved = _SAVED_RULES_IPV6.exists()
+        found += iptables_blockers(listed, needed, doubts=doubts, ipv6=True, is_saved=is_saved)
         found += nft_blockers(ruleset, doubts=doubts, families=("ip6",))
     return tuple(found)
 
 
 def allow_dns_command() -> str:
     """Return the command that opens this machine's firewall for containers' DNS queries."""
-    rules = _stdout_or_empty("iptables", "--wait", "--list-rules").splitlines()
-    if "-N ufw-user-input" in rules and "-P INPUT DROP" in rules:
+    listed = _stdout_or_empty("iptables", "--wait", "--list-rules")
+    lines, closed = _iptables_reachable(listed)
+    if "-N ufw-user-input" in lines and "-P INPUT DROP" in lines and "INPUT" not in closed:
         return f"sudo {UFW_ALLOW_DNS}"
     if "running" in _stdout_or_empty("firewall-cmd", "--state").split()[:1]:
         return "sudo podman network reload --all"
-    for chain in _nft_objects(_stdout_or_empty("nft", "-j", "list", "ruleset"), "chain"):
-        if (chain.get("hook"), chain.get("policy")) == ("input", "drop") and chain["name"] != "INPUT":
-            where = f"{chain['family']} {chain['table']} {chain['name']}"
-            return f"""sudo nft 'insert rule {where} iifname "podman*" th dport 53 accept'{_SAVE_NFT_HINT}"""
-    return (
-        "for p in udp tcp; do sudo iptables -I INPUT -i podman+ -p $p --dport 53 -j ACCEPT; "
-        f"done{_SAVE_IPTABLES_HINT}"
-    )
+    for where, _ in _nft_dropping_chains(_stdout_or_empty("nft", "-j", "list", "ruleset"), "input"):
+        return _nft_allow_dns(where)
+    return _insert_command(_DNS_RULES, is_saved=SAVED_RULES.exists())
+
+
+def allow_dns_commands(listed: str, ruleset: str, *, is_saved: bool) -> Iterator[str]:
+    """Yield the fix for each input chain that drops by default and has no rule for DNS, except ufw's.
+
+    This is an estimate for machines without containers. On a node, real queries decide.
+    """
+    lines, closed = _iptables_reachable(listed)
+    drops = "INPUT" in closed or ("-P INPUT DROP" in lines and "-N ufw-user-input" not in lines)
+    if drops and not re.search(r"--dport 53 |INPUT -i podman", "\n".join(lines)):
+        yield _insert_command(_DNS_RULES, is_saved=is_saved)
+    for where, rules in _nft_dropping_chains(ruleset, "input"):
+        own = json.dumps([each for each in rules if each["chain"] == where[2]])
+        if not re.search(r'"right": (53}|"podman)', own):
+            yield _nft_allow_dns(where)
+
+
+def _nft_allow_dns(where: Sequence[str]) -> str:
+    rule = f'{" ".join(where)} iifname "podman*" th dport 53 accept'
+    return f"sudo nft 'insert rule {rule}'{_SAVE_NFT_HINT}"
+
+
+def _iptables_reachable(output: str) -> tuple[list[str], set[str]]:
+    """Return the lines without unreachable rules, and the chains that end by dropping everything."""
+    lines, closed = [], set[str]()
+    if "-N FORWARD_direct" in output:  # firewalld's chains end in REJECT, but it admits podman's traffic
+        return output.splitlines(), closed
+    for line in output.splitlines():
+        if final := re.fullmatch(rf"-A (\S+)( -m comment {_COMMENT})? -j (DROP|REJECT)( .*)?", line):
+            closed.add(final[1])
+        elif not line.startswith("-A ") or line.split()[1] not in closed:
+            lines.append(line)
+    return lines, closed
+
+
+def _nft_dropping_chains(
+    output: str, hook: str, families: Sequence[str] = ("ip", "inet")
+) -> Iterator[tuple[tuple[str, str, str], list[Any]]]:
+    """Yield each chain at `hook` that drops by default, and its table's reachable rules.
+
+    A chain is given as (family, table, name). The chains of iptables' filter table are omitted.
+    """
+    rules, closed = [], set()
+    for rule in _nft_objects(output, "rule"):
+        where = (rule["family"], rule["table"], rule["chain"])
+        actions = {key for each in rule["expr"] for key in each} - {"counter", "log"}
+        # firewalld's chains end in `reject`, but it admits podman's traffic.
+        if actions in ({"drop"}, {"reject"}) and rule["table"] != "firewalld":
+            closed.add(where)
+        elif where not in closed:
+            rules.append(rule)
+    for chain in _nft_objects(output, "chain"):
+        where = (chain["family"], chain["table"], chain["name"])
+        is_native = where[0] == "inet" or where[1:] != ("filter", hook.upper())
+        drops = chain.get("policy") == "drop" or where in closed
+        if chain.get("hook") == hook and where[0] in families and is_native and drops:
+            yield where, [each for each in rules if (each["family"], each["table"]) == where[:2]]
 
 
 def _nft_objects(output: str, kind: str) -> list[Any]:
@@ -152,7 +222,7 @@ def _can_reach_accept(chains: _Chains, first: str) -> bool:
 def _evaluate_chain(
     chains: Callable[[_PacketQuery], _Chains], first: str, needed: Sequence[Traffic], uplinks: Sequence[str]
 ) -> tuple[frozenset[Traffic], str, bool]:
-    """Evaluate the chain `first`, whose policy is to drop.
+    """Evaluate the chain `first`, which drops by default.
 
     Return the dropped traffic, the interfaces to which the drop is limited (or ""), and whether published
     ports are certainly reachable.
@@ -172,10 +242,11 @@ def iptables_blockers(
     *,
     doubts: bool = False,
     ipv6: bool = False,
+    is_saved: bool = False,
 ) -> Iterator[BlockingRule]:
     """Yield a `BlockingRule` if the output of `iptables --list-rules` blocks `needed` traffic."""
-    lines = output.splitlines()
-    if "-P FORWARD DROP" not in lines:
+    lines, closed = _iptables_reachable(output)
+    if "-P FORWARD DROP" not in lines and "FORWARD" not in closed:
         return
     dropped, by, allows_inbound = _evaluate_chain(
         partial(_iptables_targets_by_chain, lines), "FORWARD", needed, uplinks
@@ -185,11 +256,12 @@ def iptables_blockers(
         return
     six, for_family = ("6", " for IPv6") if ipv6 else ("", "")
     program = f"ip{six}tables"
-    if f"-N ufw{six}-user-forward" in lines:
+    # Neither ufw nor Docker adds a final drop to this chain, and it may precede their own rules.
+    if "FORWARD" not in closed and f"-N ufw{six}-user-forward" in lines:
         commands = ufw_allow(ipv6=ipv6)
         steps = [f"sudo {command}" for traffic, command in commands.items() if traffic in dropped | doubted]
         yield BlockingRule(f"ufw{for_family}", " && ".join([*steps, "sudo ufw reload"]), dropped, by)
-    elif "-N DOCKER-USER" in lines:
+    elif "FORWARD" not in closed and "-N DOCKER-USER" in lines:
         rules = [f"{program} -I DOCKER-USER {each.value}" for each in needed]
         at_start = "".join(f"ExecStartPost=-{each}\\n" for each in rules)
         # Ubuntu's Rust `install` cannot replace a file from a pipe.
@@ -205,8 +277,8 @@ def iptables_blockers(
             by,
         )
     else:
-        command = " && ".join(f"sudo {program} -I FORWARD {each.value}" for each in needed)
-        yield BlockingRule(f"{program} chain FORWARD", f"{command}{_SAVE_IPTABLES_HINT}", dropped, by)
+        command = _insert_command((f"FORWARD {each.value}" for each in needed), is_saved=is_saved, ipv6=ipv6)
+        yield BlockingRule(f"{program} chain FORWARD", command, dropped, by)
 
 
 def _iptables_targets_by_chain(lines: Sequence[str], query: _PacketQuery) -> _Chains:
@@ -224,7 +296,7 @@ def _iptables_targets_by_chain(lines: Sequence[str], query: _PacketQuery) -> _Ch
 
 def _iptables_always_matches(matches: str) -> bool:
     """Return whether an iptables rule matches every new connection to a published port."""
-    bare = re.sub(r' --comment ("(\\.|[^"\\])*"|\S+)| -m (comment|conntrack|state)\b', "", matches)
+    bare = re.sub(rf" {_COMMENT}| -m (comment|conntrack|state)\b", "", matches)
     for negated, option, value in re.findall(r"( !)? (\S+) ?(\S*)", bare):
         if option in ("-i", "-o"):
             holds = _interface_always_matches(value, "+", inner=option == "-o", negated=bool(negated))
@@ -293,18 +365,12 @@ def nft_blockers(
     families: Sequence[str] = ("ip", "inet"),
 ) -> Iterator[BlockingRule]:
     """Yield a `BlockingRule` per blocking chain in `nft -j list ruleset`, except iptables' FORWARD."""
-    rules = _nft_objects(output, "rule")
-    for chain in _nft_objects(output, "chain"):
-        table, name = (chain["family"], chain["table"]), chain["name"]
-        drops = (chain.get("hook"), chain.get("policy")) == ("forward", "drop") and table[0] in families
-        if not drops or (*table, name) in (("ip", "filter", "FORWARD"), ("ip6", "filter", "FORWARD")):
-            continue
-        table_rules = [each for each in rules if (each["family"], each["table"]) == table]
+    for chain, rules in _nft_dropping_chains(output, "forward", families):
         dropped, by, allows_inbound = _evaluate_chain(
-            partial(_nft_targets_by_chain, table_rules), name, tuple(Traffic), uplinks
+            partial(_nft_targets_by_chain, rules), chain[2], tuple(Traffic), uplinks
         )
         if dropped or (doubts and not allows_inbound):
-            where = " ".join((*table, name))
+            where = " ".join(chain)
             missing = (
                 'iifname "podman*" accept',
                 'oifname "podman*" ct status dnat accept',

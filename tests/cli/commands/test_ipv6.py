@@ -12,6 +12,7 @@ from gitmesh.app.nodes.remote_enrol import with_network_settings
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.core.model.format_versions import V0_3, V0_4
 from gitmesh.core.model.refusal import Code
+from gitmesh.host.node.firewall import SAVED_RULES, Traffic
 from tests.cli.commands.test_start import HOST, Laptop, laptop
 
 __all__ = ["laptop"]
@@ -79,7 +80,12 @@ def test_start_compares_aaaa_records(
 
 
 @pytest.mark.parametrize(
-    ("public", "facts"), [("192.168.1.7", ""), ("203.0.113.7", "ipv6-forwarding dropped")]
+    ("public", "facts"),
+    [
+        ("192.168.1.7", ""),
+        ("203.0.113.7", "ipv6-rule -P FORWARD DROP"),
+        ("203.0.113.7", "ipv6-rule -A FORWARD -j REJECT --reject-with icmp6-adm-prohibited"),
+    ],
 )
 def test_hidden_machine_needs_an_aaaa_record(laptop: Laptop, public: str, facts: str) -> None:
     checkout = mesh_with(laptop, V0_4, f"public: {public}\n")
@@ -105,3 +111,15 @@ def test_enrolment_records_the_addresses(
     (laptop.ssh / "says").write_text(f"Welcome\n2: eth0    inet6 {ADDRESS}/64 scope global\n")
     file = with_network_settings(checkout, NodeFile("delphi", checkout.files[NODE]), HOST)
     assert file.check(checkout).mesh.nodes["delphi"].interface_addresses == recorded
+
+
+def test_start_and_node_add_print_the_fix_for_a_final_reject(
+    laptop: Laptop, caplog: pytest.LogCaptureFixture
+) -> None:
+    facts = {"ipv4-rule": "-A FORWARD -j REJECT", "saved-rules": "there"}
+    done = laptop.start("--dry-run", **facts)
+    assert done.exit_code == 0 and Traffic.INBOUND.value in done.output and str(SAVED_RULES) in done.output
+    checkout = mesh_with(laptop, V0_4, "")
+    (laptop.ssh / "says").write_text("ipv4-rule -A FORWARD -j REJECT\n")
+    with_network_settings(checkout, NodeFile("delphi", checkout.files[NODE]), HOST)
+    assert Traffic.INBOUND.value in caplog.text

@@ -1,4 +1,4 @@
-"""Analysis of firewall rules. Real firewalls are tested in `test_manual_changes.py`."""
+"""Analysis of firewall rules. See also `test_real_firewalls.py` and `test_manual_changes.py`."""
 
 from __future__ import annotations
 
@@ -97,6 +97,39 @@ def test_conditional_iptables_accept_is_doubtful(matches: str, said: str) -> Non
     found = list(iptables_blockers(rules, [Traffic.INBOUND], ["eth0"], doubts=True))
     assert verdict(found) == said and all(LINE in each.command for each in found)
     assert verdict(iptables_blockers(rules, [Traffic.INBOUND], ["eth0"])) == said.replace("doubtful", "")
+
+
+@pytest.mark.parametrize(
+    ("rules", "said"),
+    [
+        (["-j REJECT --reject-with icmp-host-prohibited"], "drops"),
+        (['-m comment --comment "the -s rest" -j DROP'], "drops"),
+        (["-j DROP", "-j ACCEPT"], "drops"),
+        (["-p tcp -m tcp --dport 80 -j ACCEPT", "-j DROP"], "doubtful"),
+        ([Traffic.INBOUND.value, "-j DROP"], ""),
+        (["-s 10.7.0.0/24 -j DROP"], ""),
+        (["-m limit --limit 3/min -j REJECT"], ""),
+    ],
+)
+def test_unconditional_drop_counts_as_the_policy(rules: list[str], said: str) -> None:
+    listed = "-P FORWARD ACCEPT\n" + "".join(f"-A FORWARD {each}\n" for each in rules)
+    assert verdict(iptables_blockers(listed, [Traffic.INBOUND], doubts=True)) == said
+
+
+def test_reject_before_ufw_is_not_fixed_in_ufw() -> None:
+    listed = UFW.replace("-A FORWARD", "-A FORWARD -j REJECT\n-A FORWARD")
+    (found,) = iptables_blockers(listed, [Traffic.INBOUND])
+    assert f"iptables -I FORWARD {Traffic.INBOUND.value}" in found.command
+
+
+def test_final_reject_of_firewalld_is_not_reported() -> None:
+    listed = "-N FORWARD_direct\n-A INPUT -j REJECT\n-A FORWARD -j REJECT"
+    table = {"family": "inet", "table": "firewalld"}
+    objects = [{"chain": {**table, "name": each, "hook": each}} for each in ("input", "forward")]
+    objects += [{"rule": {**table, "chain": each, "expr": [{"reject": {}}]}} for each in ("input", "forward")]
+    ruleset = json.dumps({"nftables": objects})
+    assert not [*iptables_blockers(listed, list(Traffic)), *nft_blockers(ruleset)]
+    assert not list(firewall.allow_dns_commands(listed, ruleset, is_saved=False))
 
 
 def meta(key: str, right: object) -> dict[str, object]:

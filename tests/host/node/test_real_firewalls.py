@@ -1,0 +1,138 @@
+"""Firewalls that end in an unconditional reject, with real rules between network namespaces."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from gitmesh.app.nodes.install import Survey, parse_facts
+from gitmesh.app.nodes.preflight import NETWORK_SURVEY, firewall_warnings
+from gitmesh.app.remote.access import HERE, Route
+from gitmesh.host.node import firewall
+from gitmesh.host.node.firewall import Traffic, allow_dns_command, blocking_rules
+from tests.real import require
+
+pytestmark = pytest.mark.real
+Node = Callable[[str], str]
+
+ORACLE = """\
+# CLOUD_IMG: This file was created/modified by the Cloud Image build process
+*filter
+:INPUT ACCEPT [0:0]
+:FORWARD ACCEPT [0:0]
+:OUTPUT ACCEPT [463:49013]
+:InstanceServices - [0:0]
+-A INPUT -m state --state RELATED,ESTABLISHED -j ACCEPT
+-A INPUT -p icmp -j ACCEPT
+-A INPUT -i lo -j ACCEPT
+-A INPUT -p udp --sport 123 -j ACCEPT
+-A INPUT -p tcp -m state --state NEW -m tcp --dport 22 -j ACCEPT
+-A INPUT -j REJECT --reject-with icmp-host-prohibited
+-A FORWARD -j REJECT --reject-with icmp-host-prohibited
+-A OUTPUT -d 169.254.0.0/16 -j InstanceServices
+-A InstanceServices -d 169.254.0.0/16 -p tcp -m tcp -j REJECT --reject-with tcp-reset
+COMMIT
+"""
+"""The rules of Oracle Cloud's Ubuntu images, without most of the chain InstanceServices."""
+NATIVE = """\
+table inet filter {
+    chain input { type filter hook input priority 0; ct state established accept; counter reject; }
+    chain forward { type filter hook forward priority 0; log drop; accept; }
+}
+"""
+# The table has the name that podman uses on Debian 13, where it cannot override another table's drop.
+NETWORK = """
+mount -t tmpfs none /run
+echo 1 > /proc/sys/net/ipv4/ip_forward
+attach() {
+  ip netns add $1
+  ip link add $1 up type veth peer name eth0 netns $1
+  ip address add $2.1/24 dev $1
+  ip -n $1 address add $2.2/24 dev eth0
+  ip -n $1 link set eth0 up
+  ip -n $1 route add default via $2.1
+  ip netns exec $1 busybox httpd -p 80 -h /run
+}
+attach podman1 10.89.1
+attach eth1 192.0.2
+busybox httpd -p 53 -h /run
+nft 'table ip netavark { chain ports { type nat hook prerouting priority dstnat
+  tcp dport 443 dnat to 10.89.1.2:80
+}; }'
+echo ready
+read -r _
+"""
+OPEN = {"eth1 192.0.2.1 443", "podman1 192.0.2.2 80", "podman1 10.89.1.1 53"}
+"""A visitor, and a container's outbound and DNS connections."""
+CLOSED = {"eth1 10.89.1.2 80", "eth1 192.0.2.1 53"}
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
+    """Return a function that runs a script on a new node, whose rules the firewall module then reads."""
+    has_programs = all(map(shutil.which, ("iptables", "nft", "ip", "busybox")))
+    require(has_programs and os.geteuid() == 0, "needs root, iptables, nftables, iproute2 and busybox")
+    isolated = ("unshare", "--net", "--mount-proc", "--pid", "--kill-child", "sh", "-ec", NETWORK)
+    with subprocess.Popen(isolated, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as holder:
+        assert holder.stdout.readline() == "ready\n"
+
+        def run(script: str) -> str:
+            enter = ("nsenter", f"--target={holder.pid}", "--net", "--mount", "sh", "-ec")
+            script = script.replace("/etc/iptables", str(tmp_path))
+            return subprocess.check_output([*enter, f'sudo() {{ "$@"; }}\n{script}'], text=True)
+
+        monkeypatch.setattr(firewall, "_stdout_or_empty", lambda *words: run(f"{' '.join(words)} || true"))
+        monkeypatch.setattr(firewall, "SAVED_RULES", tmp_path / "rules.v4")
+        yield run
+        holder.kill()
+
+
+def connections(node: Node) -> set[str]:
+    attempt = 'try() { if ip netns exec $1 timeout 1 bash -c ": </dev/tcp/$2/$3"; then echo $*; fi; }\n'
+    return set(node(attempt + "".join(f"try {each} &\n" for each in OPEN | CLOSED) + "wait").splitlines())
+
+
+def fixes_of_start(node: Node) -> list[str]:
+    survey = Survey(Route(HERE), parse_facts(node(NETWORK_SURVEY)))
+    return [each.splitlines()[1] for each in firewall_warnings(survey)]
+
+
+def fixes_of_doctor(_: Node) -> list[str]:
+    (found,) = blocking_rules()
+    assert found.traffic == set(Traffic)
+    return [found.command, allow_dns_command()]
+
+
+@pytest.mark.parametrize("fixes_of", [fixes_of_start, fixes_of_doctor])
+def test_fix_for_oracle_cloud_survives_a_reboot(
+    node: Node, tmp_path: Path, fixes_of: Callable[[Node], list[str]]
+) -> None:
+    file = tmp_path / "rules.v4"
+    file.write_text(ORACLE)
+    node(f"iptables-restore < {file}; iptables -N NETAVARK_FORWARD")
+    assert not connections(node)
+    fixes = "\n".join(fixes_of(node))
+    node(fixes)
+    assert connections(node) == OPEN
+    saved = file.read_text()
+    node(fixes)
+    assert file.read_text() == saved and "NETAVARK" not in saved
+    node(f"iptables -F; iptables-restore < {file}")
+    assert connections(node) == OPEN
+    assert not blocking_rules(doubts=True) and not fixes_of_start(node)
+
+
+@pytest.mark.parametrize("fixes_of", [fixes_of_start, fixes_of_doctor])
+def test_fix_for_nftables_opens_only_container_traffic(
+    node: Node, fixes_of: Callable[[Node], list[str]]
+) -> None:
+    node(f"nft '{NATIVE}'")
+    assert not connections(node)
+    node("\n".join(fixes_of(node)))
+    assert connections(node) == OPEN
+    assert not blocking_rules(doubts=True) and not fixes_of_start(node)
