@@ -23,6 +23,7 @@ from gitmesh.host.node.home import BACKUP_CACHE, BACKUP_UNITS, ETC, HOME, SERVIC
 from gitmesh.host.node.log_idle import LOG_TARGETS, LOG_UNIT_PREFIX
 from gitmesh.host.node.man_page import PAGE
 from gitmesh.host.node.markers import CONTENT
+from gitmesh.host.node.needrestart import EXEMPTION
 from gitmesh.host.node.programs import has_systemd, remove_disposable_containers, run, systemctl
 from gitmesh.host.node.runtime_table import has_podman
 from gitmesh.host.node.settings import read_settings
@@ -103,6 +104,7 @@ def find_footprint(root: RootDir) -> Footprint:
         *(f"{ETC_UNITS}/{each}" for each in _OWN_UNITS),
         _RUN,
         PAGE,
+        EXEMPTION,
         *wireguard.managed_files(root),
     )
     retained = {path: what for path, what in _retained_paths(root, declaration) if root.exists(path)}
@@ -320,6 +322,7 @@ def _remove_gitmesh_files(root: RootDir, retained: Mapping[str, str]) -> None:
     paths = (
         *(f"{ETC_UNITS}/{each}" for each in _OWN_UNITS),
         PAGE,
+        EXEMPTION,
         _RUN,
         BACKUP_CACHE,
         *_removable_state(root, retained),

@@ -14,6 +14,7 @@ from gitmesh.core.model.frozen_text import LEFT_UNIT_HEADER
 from gitmesh.core.model.schedule import seconds
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.man_page import install_manual
+from gitmesh.host.node.needrestart import install_exemption
 from gitmesh.host.node.programs import loads_on_demand, run, systemctl
 from gitmesh.host.runtimes import (
     boot_secrets,
@@ -201,6 +202,7 @@ class InstalledUnits:
             self._root.update(path, text)
         boot_secrets.update_encrypted_copy(self._root)
         install_manual(self._root)
+        install_exemption(self._root, self._owner.name)
         removed_legacy = False
         for name in self._root.entries(ETC_UNITS):
             # A unit that 0.1.0 wrote here would take precedence over the new unit.

@@ -12,6 +12,8 @@ from click.testing import CliRunner
 from gitmesh.app.nodes.install import VENV
 from gitmesh.app.status.query import read_status
 from gitmesh.cli.main import cli
+from gitmesh.fsops import RootDir
+from gitmesh.host.node.needrestart import install_exemption
 from tests.host.settled_mesh import copy_of
 from tests.world import World
 
@@ -29,6 +31,8 @@ def files(root: Path) -> set[str]:
 @pytest.mark.rule("E5")
 def test_requires_confirmation_and_keeps_data_and_vault_keys(settled: World, tmp_path: Path) -> None:
     root = copy_of(settled, tmp_path / "world").root("delphi")
+    with RootDir(root) as node:
+        install_exemption(node, "hellas")
     before = files(root)
     asked = leave(root)
     assert asked.exit_code == 2 and files(root) == before
