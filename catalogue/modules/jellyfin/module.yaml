@@ -3,11 +3,12 @@
 #
 # Single sign-on and mail need plugins. Metrics stay off, because Jellyfin would serve them to every visitor.
 module: jellyfin
-about: A media server for films, series and music.
+about: A media server for films, series and music. Needs 2 GiB of free disk space to start.
 requires:
   web:   {module: route, upstream: '${http:address}'}
   # The initial password of the user `admin`.
   admin: {module: secret, takes: first-start}
+  # Jellyfin exits at startup if the file system of `data` or `cache` has less than 2 GiB free (StorageHelper.cs).
   data:  {host: directory, owner: '1000:1000', mode: '0750'}
   cache: {host: volume}
   # Your media, which UID 1000 must be able to read: pass `--place media=PATH`, then add /media as a library.
