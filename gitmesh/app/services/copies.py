@@ -60,7 +60,9 @@ def restart_copies(
             raise CommandError(f"{error.message}\n{_progress(copies, restarted)}", error.command) from None
     if skipped:
         problems = "\n".join(f"{id_}: {error.message}" for id_, error in skipped.items())
-        raise CommandError(f"{problems}\n{_progress(copies, restarted)}", f"gitmesh restart {min(skipped)}")
+        # Only a node that answers can tell whether the service is stopped.
+        again = f"gitmesh {'restart' if restarted else 'status'} {min(skipped)}"
+        raise CommandError(f"{problems}\n{_progress(copies, restarted)}", again)
     return restarted
 
 
