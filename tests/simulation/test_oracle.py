@@ -163,6 +163,16 @@ CASES = {
         report_working_containers_as_failed,
         [Check.RED_COMMENT, Check.REVERT_ADVICE],
     ),
+    "sync hides a failed preview": (
+        [
+            command("open-or-close-preview", "1.1"),
+            merge("open-or-close-preview", "1.1-crashes"),
+            *ROUND,
+            command("sync"),
+        ],
+        change_output("sync", '"subject": "blog-pr-1@', '"subject": "other@'),
+        [Check.COMMAND_SUCCESS],
+    ),
     "comment gives up": (
         [merge(*RETITLE), *ROUND],
         change_comments("⏳", "⏭"),

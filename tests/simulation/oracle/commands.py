@@ -117,6 +117,8 @@ def _unmet_success(ledger: Ledger, ending: Ending, wish: Wish) -> list[Falsehood
         unmet = list(unmet_parts(ledger, pushed))
     elif ending.wait:
         services = changed or (SERVICES if ending.words[0] == "sync" else wish)
+        if _admits_failed_preview(ending):
+            services = [each for each in services if each != PREVIEW]
         commits, nodes = main.since(pushed or ending.base), _nodes_answered_for(ledger, ending)
         attempts = [
             [
@@ -133,6 +135,13 @@ def _unmet_success(ledger: Ledger, ending: Ending, wish: Wish) -> list[Falsehood
         unmet = []
     # A site that the workstation cannot reach is no failure, if the command says so.
     return [each for each in unmet if not (unverified and each.kind == "no-route")]
+
+
+def _admits_failed_preview(ending: Ending) -> bool:
+    """As released, a `sync` that neither names nor edits a preview only has to report its failure."""
+    causes = (each for each in ending.wait["status"]["causes"] if each["severity"] == "failed")
+    is_listed = any(each["subject"].startswith(f"{PREVIEW}@") for each in causes)
+    return is_listed and ending.words == ("sync",) and not ending.pushed
 
 
 def _may_only_warn_about_certificates(ending: Ending, wish: Wish) -> bool:
