@@ -14,15 +14,13 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.image_check import ImageVerdict
 from gitmesh.core.model.image_overrides import overriding_keys, pin_of
-from gitmesh.core.model.mesh import Assignment, Json, Mesh, Node
+from gitmesh.core.model.mesh import Assignment, Json, Mesh, Node, image_architecture
 from gitmesh.images import facts_of, registry, tags, unmounted_paths
 from gitmesh.images.registry import RegistryError, RemoteImage, full_image_name
 from gitmesh.repo.load.override import merge_patch
 
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 _START = {"user": "User", "entrypoint": "Entrypoint", "command": "Cmd"}
-_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "armv6l": "arm", "i686": "386"}
-"""Registry architecture names by `uname -m` name, for those that differ."""
 _SERIES = re.compile(r"[0-9]{1,9}(\.[0-9]{1,9})*")
 _REBUILD_PERIOD = timedelta(days=7)
 """Publishers rebuild their maintained series in any order within this time."""
@@ -396,11 +394,6 @@ def _copied_setting_warnings(line: ImageLine, old: Json, new: Json) -> list[str]
     return found
 
 
-def image_architecture(machine: str) -> str:
-    """Return the name that registries use for the output of `uname -m`."""
-    return _ARCHITECTURES.get(machine, machine)
-
-
 def architecture_mismatch(image: str, seen: RemoteImage, node: Node) -> str:
     """Return why the image cannot run on `node`, or "" if it can or an architecture is unknown."""
     arch = node.machine.get("arch")
@@ -421,7 +414,7 @@ def _update_to_tag(
     """Return an update to `tag`. Raise `RegistryError` if an assigned node's architecture is missing."""
     image = f"{line.repository}:{tag}"
     seen = registry.inspect(f"{image}@{digest}" if digest else image, mesh.registries)
-    runs = {each.node for each in line.assignments(mesh)}
+    runs = {node for each in line.assignments(mesh) for node in (each.node, *each.replicas)}
     unstated = []
     for name in sorted(runs & mesh.nodes.keys()):
         if why := architecture_mismatch(image, seen, mesh.nodes[name]):

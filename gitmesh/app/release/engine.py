@@ -26,8 +26,8 @@ from gitmesh.app.release.push_login import CI_VARIABLES, private_config
 from gitmesh.app.release.short_names import docker_hub_by_default
 from gitmesh.app.release.source import BuildSource
 from gitmesh.core.model.declaration import registry_of
+from gitmesh.core.model.mesh import image_architecture
 from gitmesh.images.registry import RemoteImage, describe_image
-from gitmesh.images.update import image_architecture
 from gitmesh.text.safe import safe
 from gitmesh.text.wording import join_with_and
 from gitmesh.trust.secret import Secret

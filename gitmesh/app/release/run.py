@@ -229,7 +229,8 @@ class _Release(Struct, frozen=True):
         previous = upload.pinned_image(lines)
         if previous:
             self._remark(changed_options_warning(request.source, previous, self.engine.name), _OTHER_OPTIONS)
-        image = self._build(head, [require_node(head.mesh, each.node) for each in services])
+        nodes = [require_node(head.mesh, each.node) for each in services]
+        image = self._build(head, nodes, [drafted.mesh.assignments.get(each.id, each) for each in services])
         if previous and self._keeps_own_health(head, services[0], lines):
             self._remark(changed_health_warning(previous, image.facts, lines[0].file), _OTHER_HEALTH)
         base, head = _update_clone(self.clone, request)  # main may have changed during the build
@@ -420,9 +421,11 @@ class _Release(Struct, frozen=True):
     def _lines(self, checkout: Checkout, owners: Sequence[str]) -> list[ImageLine]:
         return released_lines(checkout, owners, self.request.repository, self.request.containers)
 
-    def _build(self, checkout: Checkout, nodes: Sequence[Node]) -> BuiltImage:
+    def _build(
+        self, checkout: Checkout, nodes: Sequence[Node], services: Sequence[Assignment] = ()
+    ) -> BuiltImage:
         source = self.request.source
-        architecture = build_architecture(checkout, nodes, self.request.architecture)
+        architecture = build_architecture(checkout, nodes, self.request.architecture, services)
         self.check_source(checkout)
         self.listener.progress(
             f"building {source.dockerfile} for linux/{architecture} with {self.engine.name}"

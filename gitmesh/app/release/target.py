@@ -13,13 +13,14 @@ from gitmesh.app.log import warn
 from gitmesh.app.names import with_node
 from gitmesh.app.remote.access import route_in
 from gitmesh.app.remote.ssh import NO_PROMPTS, run_as_root
+from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.catalogue.bundled import release_files
 from gitmesh.core.model.declaration import qualify_image
 from gitmesh.core.model.ids import NAME
-from gitmesh.core.model.mesh import Assignment, Mesh, Node
+from gitmesh.core.model.mesh import Assignment, Mesh, Node, has_other_architecture, image_architecture
 from gitmesh.core.model.wording import first_and_more
-from gitmesh.images.update import ImageLine, image_architecture
+from gitmesh.images.update import ImageLine
 
 _REPOSITORY = re.compile(r"[a-z0-9][a-z0-9.-]*(:[0-9]+)?(/[a-z0-9]+([._-]+[a-z0-9]+)*)+")
 _OFFICIAL_IMAGES = "docker.io/library/"
@@ -103,15 +104,28 @@ def default_repository(mesh: Mesh, module: str) -> str | None:
     )
 
 
-def build_architecture(checkout: Checkout, nodes: Iterable[Node], requested: str | None) -> str:
+def build_architecture(
+    checkout: Checkout, nodes: Iterable[Node], requested: str | None, services: Sequence[Assignment] = ()
+) -> str:
     """Return the nodes' common architecture, as registries name it. Raises CommandError.
 
     `requested` applies to nodes whose file states none. Otherwise such a node is asked over SSH.
+    The replicas of `services` count only if their node's file states one, because CI cannot ask them.
     """
     found = {
         node.name: image_architecture(node.machine.get("arch") or requested or _ask_node(checkout, node))
         for node in nodes
     }
+    for each in services:
+        own = found[each.node]
+        replicas = (require_node(checkout.mesh, name) for name in each.replicas)
+        if foreign := [node.name for node in replicas if has_other_architecture(node, own)]:
+            raise UsageError(
+                f"the copies of {each.id} share one image, but a build for {own} cannot run on "
+                f"{', '.join(foreign)}\n"
+                "pin your own multi-architecture image with `gitmesh image set`, or remove those replicas",
+                f"gitmesh set {each.id} replicas-={','.join(foreign)} --sync",
+            )
     listed = ", ".join(f"{name} is {architecture}" for name, architecture in sorted(found.items()))
     architecture, *others = set(found.values())
     if others:

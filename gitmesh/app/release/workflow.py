@@ -60,7 +60,7 @@ def write_workflow(request: ReleaseRequest, kind: str) -> WrittenWorkflow:
         raise UsageError(f"{service.name} does not run in `{service.wishes.environment}`", "gitmesh list")
     lines = released_lines(checkout, pin_owners(checkout, services), request.repository, request.containers)
     nodes = [require_node(checkout.mesh, each.node) for each in services]
-    architecture = build_architecture(checkout, nodes, request.architecture)
+    architecture = build_architecture(checkout, nodes, request.architecture, services)
 
     root = Path(top).resolve()
     if any("arch" not in node.machine for node in nodes):  # the job cannot ask the node

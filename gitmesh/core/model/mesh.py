@@ -467,6 +467,21 @@ class Node(Struct, frozen=True):
         return self.keys is not None and self.state != "revoked"
 
 
+_REGISTRY_NAMES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "armv6l": "arm", "i686": "386"}
+"""Registry architecture names by `uname -m` name, for those that differ."""
+
+
+def image_architecture(machine: str) -> str:
+    """Return the name that registries use for the output of `uname -m`."""
+    return _REGISTRY_NAMES.get(machine, machine)
+
+
+def has_other_architecture(node: Node, machine: str | None) -> bool:
+    """Return whether the node's architecture and `machine` are both known, and differ."""
+    own = node.machine.get("arch")
+    return bool(own and machine and image_architecture(own) != image_architecture(machine))
+
+
 class SourceDatabase(Struct, frozen=True):
     """A database to import from a container outside the mesh.
 

@@ -30,10 +30,10 @@ from gitmesh.assets import asset
 from gitmesh.cli.main import cli
 from gitmesh.cli.output.sync import SyncOutput
 from gitmesh.core.model.image_overrides import module_with_images
+from gitmesh.core.model.mesh import image_architecture
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.state import StateStore
 from gitmesh.images import registry
-from gitmesh.images.update import image_architecture
 from gitmesh.repo.yaml.document import read
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.local_reveal import value_in_use

@@ -33,6 +33,20 @@ def test_architecture_comes_from_the_file_the_option_or_the_node(monkeypatch):
     assert architecture(None) == "amd64"
 
 
+def test_replicas_of_another_architecture_are_refused_with_their_removal():
+    machines = {"lead": {"arch": "x86_64"}, "arm": {"arch": "aarch64"}, "same": {"arch": "amd64"}, "old": {}}
+    nodes = {name: Node(name, At(f"nodes/{name}.yaml"), "", machine=each) for name, each in machines.items()}
+
+    def build(*replicas):
+        service = Mock(id="shop@lead", node="lead", replicas=replicas)
+        return build_architecture(Mock(mesh=Mock(nodes=nodes)), [nodes["lead"]], None, [service])
+
+    assert build("old", "same") == "amd64"
+    with pytest.raises(UsageError) as refused:
+        build("arm", "old", "same")
+    assert refused.value.command == "gitmesh set shop@lead replicas-=arm --sync"
+
+
 def test_registry_is_offered_only_if_no_other_is_configured():
     mirror, external = {"docker.io": Registry(mirror="m.test")}, {"ghcr.io": Registry(credential="login")}
     own = {"registry.test": Registry(assignment="registry@athens")}
