@@ -4,7 +4,7 @@ import pytest
 
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.plan.shared_files import shared_changes
-from tests.core.resolve.test_transfers import START, deploy, revoke
+from tests.core.resolve.transfer_setup import START, deploy, revoke
 
 FORGE = "forge: {kind: gitea, url: 'https://git.example.org/acme/mesh'}\n"
 

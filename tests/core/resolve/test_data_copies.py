@@ -15,7 +15,7 @@ from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.report.plans.plan import as_json
 from tests.cli.commands.backup_setup import MODULE
 from tests.core.commit_sequence import declared, resolve_next
-from tests.core.resolve.test_transfers import START, deploy
+from tests.core.resolve.transfer_setup import START, deploy
 from tests.real import PROJECT
 
 pytestmark = pytest.mark.rule("G8")

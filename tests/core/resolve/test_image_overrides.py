@@ -9,8 +9,8 @@ from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from tests.core.commit_sequence import MESH, resolve_next
-from tests.core.resolve.test_transfers import START
 from tests.core.resolve.test_upgrades import HELD, STORE, postgres
+from tests.core.resolve.transfer_setup import START
 
 OLD, NEW = f"sha256:{'a' * 64}", f"sha256:{'b' * 64}"
 FILE = "assignments/athens/tool.yaml"

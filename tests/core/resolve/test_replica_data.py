@@ -14,7 +14,7 @@ from gitmesh.host.data.store import unknown_directories
 from tests.core.data.histories import BASE
 from tests.core.replicated import SHOP, accepted, declared_specs, shop_file, shop_mesh
 from tests.core.resolve.support import APP, resolved
-from tests.core.resolve.test_transfers import MOVE_SERVER, START, UPGRADE, revoke
+from tests.core.resolve.transfer_setup import MOVE_SERVER, START, UPGRADE, revoke
 
 pytestmark = pytest.mark.rule("B26")
 ENROLLED = {path: text for path, text in START.items() if path.startswith("nodes/")}
