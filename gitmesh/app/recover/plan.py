@@ -40,7 +40,7 @@ from gitmesh.app.nodes.preflight import (
 from gitmesh.app.publish.base import update_main
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.journal import JOURNAL, SAVED_BUNDLE, RecoveryPlan
-from gitmesh.app.recover.validation import feasible_services, old_copy_notes
+from gitmesh.app.recover.validation import feasible_services, old_copy_notes, skip_foreign_files
 from gitmesh.app.remote.access import HERE
 from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.roles.old_nodes import is_gone
@@ -150,7 +150,8 @@ def prepare_recovery(
                 _check_runs_vault(survey, checkout)
             else:
                 _check_ports(survey, checkout)
-            plan = _plan(options, checkout, reader, taken, ssh_address(survey), is_intact=is_intact)
+            ssh, machine = ssh_address(survey), survey.one("arch")
+            plan = _plan(options, checkout, reader, taken, ssh, is_intact=is_intact, machine=machine)
         except (BackupError, SopsReadError) as error:
             raise CommandError(f"cannot read the backups from {options.host}: {error}") from None
         folder = options.folder or next(
@@ -273,6 +274,7 @@ def _plan(
     ssh: tuple[str, str],
     *,
     is_intact: bool = False,
+    machine: str = "",
 ) -> RecoveryPlan:
     mesh, node = checkout.mesh, newest_root(checkout.files).root.roles.vault.node
     origin, resolution = _origin_name(checkout), checkout.resolve()[0]
@@ -383,7 +385,7 @@ def _plan(
     )
     if is_intact:
         _check_takeover(plan, checkout)
-    plan = _with_chosen_databases(plan, options.choice)
+    plan = skip_foreign_files(mesh, _with_chosen_databases(plan, options.choice), machine)
     plan = replace(plan, services=feasible_services(checkout, plan))
     return replace(plan, old_copies=old_copy_notes(checkout, plan))
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from gitmesh.app.checks.stages import as_deployed, check_stages, describe_refusal
 from gitmesh.app.edits.lost_data import (
     LostService,
@@ -17,7 +19,10 @@ from gitmesh.app.errors import RefusedError
 from gitmesh.app.recover.commits import with_roles_moved
 from gitmesh.app.recover.journal import RecoveryPlan
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.mesh import Mesh, has_other_architecture
 from gitmesh.core.model.refusal import Refusal
+from gitmesh.core.resolve.architecture_checks import REINDEX, postgres_directories
 from gitmesh.repo.yaml.edit import put
 
 
@@ -27,6 +32,27 @@ def feasible_services(checkout: Checkout, plan: RecoveryPlan) -> tuple[LostServi
     if after.resolve()[1]:
         return plan.services  # no service is at fault, and `require_valid_result` refuses the recovery
     return without_refused(as_deployed(after), plan.services)
+
+
+def skip_foreign_files(mesh: Mesh, plan: RecoveryPlan, machine: str) -> RecoveryPlan:
+    """Return the plan without restores of PostgreSQL's files that do not fit the architecture `machine`.
+
+    The resolver cannot tell, because the recovery replaces the node's keys and architecture.
+    """
+    problem = (
+        f"its PostgreSQL files can give wrong query results on {machine}; use a machine of the old "
+        f"architecture, or restore it later and {REINDEX}"
+    )
+    services = (
+        replace(each, refused=problem)
+        if each.is_restored
+        and node_of(each.target) == plan.node
+        and has_other_architecture(mesh.nodes[node_of(each.id)], machine)
+        and postgres_directories(mesh.modules[module_of(each.id)]).intersection(each.parts)
+        else each
+        for each in plan.services
+    )
+    return replace(plan, services=tuple(services))
 
 
 def old_copy_notes(checkout: Checkout, plan: RecoveryPlan) -> tuple[str, ...]:

@@ -10,12 +10,13 @@ from msgspec.structs import replace
 from gitmesh.core.definition.checker import handed_value_fix
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.cycles import find_cycle
-from gitmesh.core.model.format_versions import V0_2, V0_5, V0_6, can_read, is_strict
+from gitmesh.core.model.format_versions import V0_2, V0_5, V0_6, V0_7, can_read, is_strict
 from gitmesh.core.model.identity import identity_of, logins
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Mesh, Module
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace, Respell
 from gitmesh.core.resolve.alert_checks import check_alert_destinations
+from gitmesh.core.resolve.architecture_checks import check_architectures
 from gitmesh.core.resolve.assignment_schema import is_handed
 from gitmesh.core.resolve.backup_checks import check_backup_exclusions, check_continuous_backups
 from gitmesh.core.resolve.bindings import ResolvedSecret, layered_value, requirement_identity
@@ -318,6 +319,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
 STRICT_CHECKS: dict[str, tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...]] = {
     V0_5: (check_host_jobs, check_narrowed, check_shared_hosts, check_single_vault),
     V0_6: (check_narrowed_logins,),
+    V0_7: (check_architectures,),
 }
 """The rules that a working mesh of an earlier release may break. They only warn until it names theirs."""
 

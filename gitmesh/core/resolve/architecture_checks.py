@@ -1,0 +1,80 @@
+"""Refuse to copy PostgreSQL's files to another CPU architecture (G8).
+
+The server would start, but `char` is signed on x86-64 and unsigned on arm64, so indexes such as those of
+pg_trgm would miss rows. Dumps are portable, and so is a replayed log, which is only ever dumped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gitmesh.core.data.orphans import is_trusted
+from gitmesh.core.model.database_images import POSTGRESQL, database_or_mirror
+from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.mesh import Mesh, Module, Node, has_other_architecture
+from gitmesh.core.model.refusal import Code, Fix, Refusal
+from gitmesh.core.model.transfer import Storage
+from gitmesh.core.resolve.resolution_draft import ResolutionDraft
+
+REINDEX = "rebuild all indexes (see `gitmesh help move-service`)"
+
+
+def postgres_directories(module: Module) -> set[str]:
+    """Return the requirements to which a PostgreSQL server of the module writes."""
+    return {
+        mount.requirement
+        for each in module.containers.values()
+        if _provides_postgres(module) or database_or_mirror(each.image) is POSTGRESQL
+        for mount in each.mounts.values()
+        if not mount.read_only
+    }
+
+
+def _provides_postgres(module: Module) -> bool:
+    return any(
+        each.provisioner and each.provisioner.adapter == "postgres" for each in module.provides.values()
+    )
+
+
+def check_architectures(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse the manual moves and new transfers that would do so. A reverted transfer may return."""
+    mesh, record = draft.mesh, draft.next_record
+    for id_, entry in record.assignments.items():
+        for name, origin in entry.moving.items():
+            if is_trusted(mesh, origin.node):  # a lost node's data starts empty or is restored
+                yield from _check_copy(mesh, Code.MOVE_UNSAID, id_, name, mesh.nodes[origin.node])
+    for spec in (each.spec for id_, each in record.transfers.items() if id_ not in draft.record.transfers):
+        for part in () if spec.undoes else spec.parts:
+            source, code = mesh.nodes.get(part.source.node), Code.MOVE_UNSAID
+            if part.source.kind is Storage.POINT:  # the node of its generation took the point
+                keys = draft.record.backups.get(record.of(spec.copy_of or spec.assignment).as_, ())
+                key = dict(enumerate(keys, 1)).get(part.source.generation)
+                source = next(
+                    (each for each in mesh.nodes.values() if each.keys and each.keys.sign == key), None
+                )
+                code = Code.RESTORE_REFUSED
+            if source:
+                yield from _check_copy(mesh, code, spec.assignment, part.name, source)
+
+
+def _check_copy(mesh: Mesh, code: Code, id_: str, name: str, source: Node) -> Iterator[Refusal]:
+    module, target = mesh.modules[module_of(id_)], mesh.nodes[node_of(id_)]
+    if name not in postgres_directories(module) or not has_other_architecture(
+        source, target.machine.get("arch")
+    ):
+        return
+    fix = f"choose a node that is {source.machine['arch']}"
+    if _provides_postgres(module):
+        verb = "restore each consumer" if code is Code.RESTORE_REFUSED else "pin each consumer"
+        fix = f"instead, assign a new {module.name} to {target.name}, and {verb} there, which loads a dump"
+    yield Refusal(
+        code,
+        f"{id_}.{name}",
+        f"PostgreSQL's files from {source.name} ({source.machine['arch']}) can give wrong query results on "
+        f"{target.name} ({target.machine['arch']})",
+        mesh.assignments[id_].at,
+        answers=(
+            Fix(fix),
+            Fix(f"or, to copy the files anyway, remove `arch` from {source.at.file}, and then {REINDEX}"),
+        ),
+    )

@@ -1,0 +1,107 @@
+"""PostgreSQL's files stay on their CPU architecture, while dumps and other files may cross."""
+
+import pytest
+
+from gitmesh.core.model.format_versions import V0_6, V0_7
+from gitmesh.core.model.record import EMPTY
+from gitmesh.core.model.refusal import Code
+from gitmesh.core.model.transfer import Storage
+from tests.core.commit_sequence import resolve_next
+from tests.core.data.histories import BASE
+from tests.core.resolve.support import APP
+from tests.core.resolve.transfer_setup import (
+    MOVE,
+    MOVE_SERVER,
+    PIN,
+    SERVER,
+    SETTINGS,
+    START,
+    deploy,
+    end,
+    transfers,
+)
+
+pytestmark = pytest.mark.rule("G8")
+NEW_SERVER = "assignments/athens/postgres.yaml"
+RESTORE = "restore: {point: 4f2a9c1e, request: 1}\n"
+ROOM = {"assignments/sparta/idle.yaml": ""}
+
+
+def machines(release=V0_7, **architectures):
+    """Return a mesh in which sparta, with the server, is x86-64 and athens is arm64."""
+    architectures = {"sparta": "x86_64", "athens": "aarch64", "delphi": "aarch64"} | architectures
+    files = {**ROOM, "mesh.yaml": START["mesh.yaml"].replace("0.3.0", release)}
+    for name, arch in architectures.items():
+        path = f"nodes/{name}.yaml"
+        files[path] = BASE[path] + (f"machine: {{arch: {arch}}}\n" if arch else "")
+    return files
+
+
+def refusals(record, *changes):
+    return [(each.code, each.subject) for each in resolve_next(record, START, *changes)[0].refusals]
+
+
+@pytest.fixture(scope="module")
+def first():
+    return deploy(EMPTY, machines()).record
+
+
+def test_server_cannot_move_with_its_files(first):
+    assert refusals(first, machines(), MOVE_SERVER) == [(Code.MOVE_UNSAID, "postgres@athens.data")]
+
+
+def test_manual_move_is_refused_too():
+    unenrolled = machines()
+    path = "nodes/athens.yaml"
+    unenrolled[path] = "".join(each for each in unenrolled[path].splitlines(True) if "keys:" not in each)
+    record = deploy(EMPTY, unenrolled).record
+    resolution, codes = resolve_next(record, START, unenrolled, MOVE_SERVER)
+    assert codes == {Code.MOVE_UNSAID} and not resolution.record.transfers
+
+
+@pytest.mark.parametrize("architectures", [{"sparta": None}, {"athens": None}, {"athens": "amd64"}])
+def test_unknown_or_equal_architecture_is_accepted(first, architectures):
+    assert transfers(deploy(first, machines(**architectures), MOVE_SERVER).record, "postgres_sparta")
+
+
+def test_older_format_only_warns():
+    moved = deploy(deploy(EMPTY, machines(V0_6)).record, machines(V0_6), MOVE_SERVER)
+    assert [each.code for each in moved.warnings] == [Code.MOVE_UNSAID]
+
+
+def test_started_move_can_continue_and_be_reverted(first):
+    started = deploy(first, machines(sparta=None), MOVE_SERVER).record
+    assert not refusals(started, machines(), MOVE_SERVER)
+    assert not refusals(started, machines(), {SERVER: MOVE_SERVER[NEW_SERVER]})
+
+
+def test_dumps_and_other_directories_cross(first):
+    (database,) = transfers(deploy(first, machines(), PIN).record)
+    assert [(each.source.kind, each.target.node) for each in database.parts] == [(Storage.DATABASE, "delphi")]
+    assert transfers(deploy(first, machines(delphi="x86_64"), MOVE).record)
+
+
+def test_lost_server_starts_empty_but_its_files_are_not_restored(first):
+    lost = machines()
+    lost["nodes/sparta.yaml"] += "state: revoked\n"
+    moved = {**MOVE_SERVER, NEW_SERVER: MOVE_SERVER[NEW_SERVER] + "fresh: [data]\n"}
+    assert not refusals(first, lost, MOVE_SERVER)
+    assert not refusals(first, lost, moved, {APP: moved[APP] + RESTORE})
+    restored = {**MOVE_SERVER, NEW_SERVER: MOVE_SERVER[NEW_SERVER] + RESTORE}
+    assert refusals(first, lost, restored) == [(Code.RESTORE_REFUSED, "postgres@athens.data")]
+
+
+@pytest.mark.parametrize(("generation", "codes"), [(1, [Code.RESTORE_REFUSED]), (2, [])])
+def test_point_has_the_architecture_of_its_generation(first, generation, codes):
+    started = deploy(first, machines(sparta=None), MOVE_SERVER).record
+    moved = end(started, "done", identity="postgres_sparta")
+    request = MOVE_SERVER[NEW_SERVER] + RESTORE.replace("}", f", generation: {generation}}}")
+    assert [code for code, _ in refusals(moved, machines(), MOVE_SERVER, {NEW_SERVER: request})] == codes
+
+
+def test_server_inside_an_application_is_recognised_by_its_image():
+    path = "modules/app/module.yaml"
+    image = f"ghcr.io/immich-app/postgres:14@sha256:{'0' * 64}"
+    server = f"containers:\n  db: {{image: '{image}', mounts: {{/var/lib/postgresql/data: data}}}}\n"
+    mesh = {**machines(delphi="x86_64"), APP: SETTINGS, path: BASE[path].replace("containers:\n", server)}
+    assert refusals(deploy(EMPTY, mesh).record, mesh, MOVE) == [(Code.MOVE_UNSAID, "app@delphi.data")]
