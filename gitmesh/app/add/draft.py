@@ -29,6 +29,7 @@ from gitmesh.app.edits.assign import (
 from gitmesh.app.edits.assignment_draft import set_default_names
 from gitmesh.app.edits.assignment_edits import set_values
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean
+from gitmesh.app.images.architectures import require_images
 from gitmesh.app.images.bundled import (
     PinnedFiles,
     copy_module,
@@ -180,6 +181,7 @@ class Addition(Struct, frozen=True):
         base = self._with_secrets(base, id_)
         for key in filter(_is_setting, self.secrets):
             base = _with_secret_setting(base, id_, key, self.secrets[key])
+        require_images(self.head, base)
         return node, base
 
     def _environment(self, node: str) -> str:

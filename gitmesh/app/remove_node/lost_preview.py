@@ -19,6 +19,7 @@ from gitmesh.app.remove_node.plan import (
     DataLoss,
     RemovalPreview,
     copy_interruptions,
+    image_problems,
     inactive_node_conflict,
     left_behind,
     redundancy_warnings,
@@ -74,6 +75,7 @@ def preview_loss(removal: Removal, plan: LossPlan, published: PublishedMesh) -> 
         of_move = copy_interruptions(with_next_record(plan.revoked), plan.restored)
         preview.interruptions += dict.fromkeys((*of_revocation, *of_move))
         preview.warnings += _new_machine_warnings(removal, plan)
+        preview.warnings += image_problems(plan.before, plan.restored)  # a recovery must go on
     return preview
 
 

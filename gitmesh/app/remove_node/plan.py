@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from gitmesh.app.checks.stages import check_stages, describe_refusal
 from gitmesh.app.edits.data_outcomes import DataOutcome
 from gitmesh.app.errors import CommandError
+from gitmesh.app.images.architectures import missing_images
 from gitmesh.app.nodes.install import parse_facts
 from gitmesh.app.nodes.preflight import bare_repo, machine_conflicts, survey_first_node
 from gitmesh.app.remote.access import route_in
@@ -112,6 +113,7 @@ def preview_removal(removal: Removal) -> RemovalPreview:
 
     after = removal.with_services_moved()
     preview.conflicts += _move_conflicts(removal, after)
+    preview.conflicts += image_problems(removal.checkout, after)
     changes = public_changes(removal.checkout.resolve()[0], after.resolve()[0])
     preview.public += describe_public_changes(changes)
     preview.interruptions += _interruptions(removal)
@@ -134,6 +136,12 @@ def preview_removal(removal: Removal) -> RemovalPreview:
         ports = f"{GROUP_PORTS[0]}-{GROUP_PORTS[-1]}"
         preview.warnings.append(f"a firewall on {removal.old} must admit {removal.new} to TCP ports {ports}")
     return preview
+
+
+def image_problems(before: Checkout, after: Checkout) -> Iterator[str]:
+    for id_, why in missing_images(before, after).items():
+        fix = f"gitmesh image set {module_of(id_)} TAG"
+        yield f"{id_} cannot start: {why}; choose another node, or set an image that it can run: {fix}"
 
 
 def with_queues(losses: list[DataLoss], declaration: Declaration | None) -> list[DataLoss]:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 import click
 
 from gitmesh.app.edits.save_edits import MeshEdit, next_step, save_edit
+from gitmesh.app.images.architectures import require_images
 from gitmesh.app.workspace.local_git import is_unpublished
 from gitmesh.cli.output.commit_hints import is_proposing, is_syncing, print_commit_hint
 from gitmesh.cli.output.given_options import change_options
@@ -18,6 +19,7 @@ from gitmesh.report.results.edit_result import edit_result_json
 
 def save_and_print(edit: MeshEdit, form: str, extra_json: Mapping[str, Json] | None = None) -> None:
     """Save an edit, then print the written files, notes, remaining refusals and next step."""
+    require_images(edit.checkout, edit.checkout.with_files(edit.changes))
     saved = save_edit(edit)
     if form == "json":
         result = edit_result_json(saved.actions, saved.refusals, saved.after.files, saved.notes)
