@@ -17,8 +17,16 @@ def require_images(before: Checkout, after: Checkout) -> None:
     for id_, why in missing_images(before, after).items():
         raise RefusedError(
             f"{why}\nnothing was written; choose another node, or first set an image for both architectures",
-            f"gitmesh image set {after.mesh.assignments[id_].module} TAG",
+            image_set_command(before, after, id_),
         )
+
+
+def image_set_command(before: Checkout, after: Checkout, id_: str) -> str:
+    """Return the command that changes the image. A service's own image must be set under its present ID."""
+    service = after.mesh.assignments[id_]
+    same = (e for e in before.mesh.assignments.values() if identity_of(e, None) == identity_of(service, None))
+    name = next((each.id for each in same if each.images), service.module)
+    return f"gitmesh image set {name} TAG"
 
 
 def missing_images(before: Checkout, after: Checkout) -> dict[str, str]:

@@ -40,7 +40,12 @@ from gitmesh.app.nodes.preflight import (
 from gitmesh.app.publish.base import update_main
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.journal import JOURNAL, SAVED_BUNDLE, RecoveryPlan
-from gitmesh.app.recover.validation import feasible_services, old_copy_notes, skip_foreign_files
+from gitmesh.app.recover.validation import (
+    feasible_services,
+    old_copy_notes,
+    skip_foreign_files,
+    with_architecture,
+)
 from gitmesh.app.remote.access import HERE
 from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.roles.old_nodes import is_gone
@@ -386,6 +391,7 @@ def _plan(
     if is_intact:
         _check_takeover(plan, checkout)
     plan = skip_foreign_files(mesh, _with_chosen_databases(plan, options.choice), machine)
+    checkout = with_architecture(checkout, plan.node, machine)
     plan = replace(plan, services=feasible_services(checkout, plan))
     return replace(plan, old_copies=old_copy_notes(checkout, plan))
 

@@ -43,16 +43,26 @@ def skip_foreign_files(mesh: Mesh, plan: RecoveryPlan, machine: str) -> Recovery
         f"its PostgreSQL files can give wrong query results on {machine}; use a machine of the old "
         f"architecture, or restore it later and {REINDEX}"
     )
-    services = (
-        replace(each, refused=problem)
-        if each.is_restored
-        and node_of(each.target) == plan.node
-        and has_other_architecture(mesh.nodes[node_of(each.id)], machine)
-        and postgres_directories(mesh.modules[module_of(each.id)]).intersection(each.parts)
-        else each
-        for each in plan.services
-    )
-    return replace(plan, services=tuple(services))
+
+    def as_checked(service: LostService) -> LostService:
+        is_foreign = (
+            service.is_restored
+            and node_of(service.target) == plan.node
+            and has_other_architecture(mesh.nodes[node_of(service.id)], machine)
+            and postgres_directories(mesh.modules[module_of(service.id)]).intersection(service.parts)
+        )
+        return replace(service, refused=problem) if is_foreign else service
+
+    if_arrived = {id_: each and as_checked(each) for id_, each in plan.if_arrived.items()}
+    return replace(plan, services=tuple(map(as_checked, plan.services)), if_arrived=if_arrived)
+
+
+def with_architecture(checkout: Checkout, node: str, machine: str) -> Checkout:
+    """Return the mesh as it will be once `node` runs on a machine of this architecture."""
+    if not has_other_architecture(checkout.mesh.nodes[node], machine):
+        return checkout
+    with edit_errors(path := f"nodes/{node}.yaml"):
+        return checkout.with_files({path: put(checkout.files[path], ["machine", "arch"], machine)})
 
 
 def old_copy_notes(checkout: Checkout, plan: RecoveryPlan) -> tuple[str, ...]:

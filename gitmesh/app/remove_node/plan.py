@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from gitmesh.app.checks.stages import check_stages, describe_refusal
 from gitmesh.app.edits.data_outcomes import DataOutcome
 from gitmesh.app.errors import CommandError
-from gitmesh.app.images.architectures import missing_images
+from gitmesh.app.images.architectures import image_set_command, missing_images
 from gitmesh.app.nodes.install import parse_facts
 from gitmesh.app.nodes.preflight import bare_repo, machine_conflicts, survey_first_node
 from gitmesh.app.remote.access import route_in
@@ -35,6 +35,7 @@ from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Node, ProviderKind
 from gitmesh.core.model.port_range import format_ports, port_count
+from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import Storage
 from gitmesh.core.plan.availability import Availability
 from gitmesh.core.plan.mesh_plan import plan_mesh
@@ -114,6 +115,7 @@ def preview_removal(removal: Removal) -> RemovalPreview:
     after = removal.with_services_moved()
     preview.conflicts += _move_conflicts(removal, after)
     preview.conflicts += image_problems(removal.checkout, after)
+    preview.warnings += unenforced_data_refusals(after)
     changes = public_changes(removal.checkout.resolve()[0], after.resolve()[0])
     preview.public += describe_public_changes(changes)
     preview.interruptions += _interruptions(removal)
@@ -138,9 +140,16 @@ def preview_removal(removal: Removal) -> RemovalPreview:
     return preview
 
 
+def unenforced_data_refusals(after: Checkout) -> Iterator[str]:
+    """Yield the moves and restores that only a newer format refuses, such as to another architecture."""
+    for each in after.resolve()[0].warnings:
+        if each.code in (Code.MOVE_UNSAID, Code.RESTORE_REFUSED):
+            yield f"{each.subject}: {each.message}"
+
+
 def image_problems(before: Checkout, after: Checkout) -> Iterator[str]:
     for id_, why in missing_images(before, after).items():
-        fix = f"gitmesh image set {module_of(id_)} TAG"
+        fix = image_set_command(before, after, id_)
         yield f"{id_} cannot start: {why}; choose another node, or set an image that it can run: {fix}"
 
 

@@ -12,22 +12,33 @@ from gitmesh.core.data.orphans import is_trusted
 from gitmesh.core.model.database_images import POSTGRESQL, database_or_mirror
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Mesh, Module, Node, has_other_architecture
+from gitmesh.core.model.record import DataOrigin
 from gitmesh.core.model.refusal import Code, Fix, Refusal
 from gitmesh.core.model.transfer import Storage
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
+_DATA_FOLDERS = ("/var/lib/postgresql", "/bitnami/postgresql")
+"""Where derived images, such as TimescaleDB's, keep their files."""
 REINDEX = "rebuild all indexes (see `gitmesh help move-service`)"
 
 
 def postgres_directories(module: Module) -> set[str]:
     """Return the requirements to which a PostgreSQL server of the module writes."""
+    is_server = _provides_postgres(module)
     return {
         mount.requirement
         for each in module.containers.values()
-        if _provides_postgres(module) or database_or_mirror(each.image) is POSTGRESQL
-        for mount in each.mounts.values()
+        for path, mount in each.mounts.items()
         if not mount.read_only
+        and (is_server or database_or_mirror(each.image) is POSTGRESQL or path.startswith(_DATA_FOLDERS))
     }
+
+
+def foreign_postgres_servers(mesh: Mesh, node: Node, machine: str) -> list[str]:
+    """Return the node's services whose PostgreSQL files would not fit a new `machine`."""
+    own = {id_: mesh.modules.get(module_of(id_)) for id_ in mesh.assignments if node_of(id_) == node.name}
+    found = [id_ for id_, module in own.items() if module and postgres_directories(module)]
+    return found if has_other_architecture(node, machine) else []
 
 
 def _provides_postgres(module: Module) -> bool:
@@ -40,7 +51,8 @@ def check_architectures(draft: ResolutionDraft) -> Iterator[Refusal]:
     """Refuse the manual moves and new transfers that would do so. A reverted transfer may return."""
     mesh, record = draft.mesh, draft.next_record
     for id_, entry in record.assignments.items():
-        for name, origin in entry.moving.items():
+        copied = dict(_declared_copies(draft, id_))
+        for name, origin in {**copied, **entry.moving}.items():
             if is_trusted(mesh, origin.node):  # a lost node's data starts empty or is restored
                 yield from _check_copy(mesh, Code.MOVE_UNSAID, id_, name, mesh.nodes[origin.node])
     for spec in (each.spec for id_, each in record.transfers.items() if id_ not in draft.record.transfers):
@@ -55,6 +67,14 @@ def check_architectures(draft: ResolutionDraft) -> Iterator[Refusal]:
                 code = Code.RESTORE_REFUSED
             if source:
                 yield from _check_copy(mesh, code, spec.assignment, part.name, source)
+
+
+def _declared_copies(draft: ResolutionDraft, id_: str) -> Iterator[tuple[str, DataOrigin]]:
+    """Yield the origins of the directories whose copy this commit confirms with `moved`."""
+    assignment, before = draft.mesh.assignments.get(id_), draft.record.of(id_)
+    for name, origins in draft.next_record.of(id_).unconfirmed.items():
+        if assignment and assignment.has_moved(name):
+            yield from ((name, each) for each in origins if each not in before.unconfirmed.get(name, ()))
 
 
 def _check_copy(mesh: Mesh, code: Code, id_: str, name: str, source: Node) -> Iterator[Refusal]:

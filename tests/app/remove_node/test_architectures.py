@@ -8,11 +8,12 @@ import pytest
 from gitmesh import __version__
 from gitmesh.app.edits.assignment_edits import set_assignment_value
 from gitmesh.app.edits.lost_data import LostService
+from gitmesh.app.images.architectures import image_set_command
 from gitmesh.app.images.updates import assignment_images
 from gitmesh.app.recover import plan as planning
 from gitmesh.app.remove_node import lost_preview
 from gitmesh.app.remove_node.lost_plan import plan_loss
-from gitmesh.app.remove_node.plan import preview_removal
+from gitmesh.app.remove_node.plan import preview_removal, unenforced_data_refusals
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.status.published import fetch_published
 from gitmesh.app.workspace.checkout import open_mesh
@@ -24,6 +25,7 @@ from tests.world import World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 IMAGE = f"containers: {{app: {{image: 'docker.io/a/app:1@sha256:{'0' * 64}'}}}}\n"
+OWN_IMAGE = f"images: {{app: '2@sha256:{'1' * 64}'}}\n"
 MACHINES = {"athens": "x86_64", "delphi": "x86_64", "sparta": "aarch64"}
 
 
@@ -103,7 +105,8 @@ def test_recovery_skips_only_postgresql_files_of_another_architecture(main, monk
     restore = {"target": "any@delphi", "point": Point(generation=1, time=1, id="a"), "parts": ("data",)}
     services = [LostService(id=each, **restore) for each in ("postgres@sparta", "shop@athens")]
     monkeypatch.setattr(planning, "plan_lost_services", lambda *_, **__: services)
-    monkeypatch.setattr(planning, "feasible_services", lambda _, plan: plan.services)
+    feasible = Mock(side_effect=lambda _, plan: plan.services)
+    monkeypatch.setattr(planning, "feasible_services", feasible)
     monkeypatch.setattr(planning, "old_copy_notes", lambda *_: ())
     monkeypatch.setattr(planning, "is_gone", lambda *_: True)
     fields = {"keys": [], "recovery_key": main.folder, "lost": [], "folder": None, "root_sha256": None}
@@ -112,3 +115,19 @@ def test_recovery_skips_only_postgresql_files_of_another_architecture(main, monk
     )
     plan = planning._plan(options, main, None, 0, ("new.invalid", "22"), machine=machine)
     assert [each.id for each in plan.services if each.refused] == skipped
+    assert feasible.call_args.args[0].mesh.nodes["delphi"].machine["arch"] == (machine or "x86_64")
+
+
+@pytest.mark.parametrize(("settings", "name"), [("{}", "shop"), (OWN_IMAGE, "shop@athens")])
+def test_refusal_names_the_place_of_the_image(main, settings, name):
+    before = main.with_files({"assignments/athens/shop.yaml": settings.encode()})
+    moved = f"{settings.removeprefix('{}')}as: shop_athens\n".encode()
+    after = before.with_files({"assignments/athens/shop.yaml": None, "assignments/sparta/shop.yaml": moved})
+    assert image_set_command(before, after, "shop@sparta").split()[3] == name
+
+
+def test_older_format_warns_before_a_removal_copies_postgresql(main):
+    server, older = "assignments/sparta/postgres.yaml", main.files["mesh.yaml"].replace(b"0.7.0", b"0.6.0")
+    moved = main.files[server] + b"as: postgres_sparta\n"
+    after = main.with_files({"mesh.yaml": older, server: None, "assignments/athens/postgres.yaml": moved})
+    assert [each.split(":")[0] for each in unenforced_data_refusals(after)] == ["postgres@athens.data"]

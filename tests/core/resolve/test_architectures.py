@@ -6,6 +6,7 @@ from gitmesh.core.model.format_versions import V0_6, V0_7
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import Storage
+from gitmesh.core.resolve.architecture_checks import foreign_postgres_servers
 from tests.core.commit_sequence import resolve_next
 from tests.core.data.histories import BASE
 from tests.core.resolve.support import APP
@@ -48,6 +49,11 @@ def first():
 
 def test_server_cannot_move_with_its_files(first):
     assert refusals(first, machines(), MOVE_SERVER) == [(Code.MOVE_UNSAID, "postgres@athens.data")]
+
+
+def test_confirming_a_copy_in_the_same_commit_is_refused_too(first):
+    copied = {**MOVE_SERVER, NEW_SERVER: MOVE_SERVER[NEW_SERVER] + "moved: [data]\n"}
+    assert refusals(first, machines(), copied) == [(Code.MOVE_UNSAID, "postgres@athens.data")]
 
 
 def test_manual_move_is_refused_too():
@@ -99,9 +105,19 @@ def test_point_has_the_architecture_of_its_generation(first, generation, codes):
     assert [code for code, _ in refusals(moved, machines(), MOVE_SERVER, {NEW_SERVER: request})] == codes
 
 
-def test_server_inside_an_application_is_recognised_by_its_image():
+@pytest.mark.parametrize(
+    ("name", "folder"),
+    [("ghcr.io/immich-app/postgres", "/db"), ("docker.io/timescale/timescaledb", "/var/lib/postgresql/data")],
+)
+def test_server_inside_an_application_is_recognised_by_its_image_or_folder(name, folder):
     path = "modules/app/module.yaml"
-    image = f"ghcr.io/immich-app/postgres:14@sha256:{'0' * 64}"
-    server = f"containers:\n  db: {{image: '{image}', mounts: {{/var/lib/postgresql/data: data}}}}\n"
+    image = f"{name}:14@sha256:{'0' * 64}"
+    server = f"containers:\n  db: {{image: '{image}', mounts: {{{folder}: data}}}}\n"
     mesh = {**machines(delphi="x86_64"), APP: SETTINGS, path: BASE[path].replace("containers:\n", server)}
     assert refusals(deploy(EMPTY, mesh).record, mesh, MOVE) == [(Code.MOVE_UNSAID, "app@delphi.data")]
+
+
+@pytest.mark.parametrize(("machine", "found"), [("aarch64", ["postgres@sparta"]), ("amd64", [])])
+def test_replacing_a_machine_names_the_servers_with_foreign_files(first, machine, found):
+    mesh = deploy(first, machines()).mesh
+    assert foreign_postgres_servers(mesh, mesh.nodes["sparta"], machine) == found
