@@ -39,7 +39,7 @@ def base_images():
         changes=("ENV PATH=/usr/sbin:/usr/bin", "STOPSIGNAL SIGQUIT", 'CMD ["nginx", "-g", "daemon off;"]'),
     )
     node = AppImage(
-        conda=("nodejs=24",),
+        conda=("nodejs=26",),
         npm=("pg@8.21.0",),
         files={"usr/local/bin/docker-entrypoint.sh": '#!/bin/sh\nexec "$@"\n'},
         run="""
@@ -50,6 +50,6 @@ def base_images():
     )
     return {
         "library/nginx:1.27": nginx,
-        "library/node:24-slim": node,
-        "library/python:3.14-slim": python_image(),
+        "library/node:26-slim": node,
+        "library/python:3.15-slim": python_image(),
     }
