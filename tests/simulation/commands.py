@@ -106,10 +106,15 @@ def judge_rollback(scene: Scene, service: str, ending: Ending) -> None:
 
 
 def _was_overtaken(scene: Scene, service: str, ending: Ending) -> bool:
-    """Return whether a teammate's commit has returned the service to the rollback's target meanwhile."""
+    """Return whether a teammate's commit has made the rollback's edit meanwhile, perhaps among others."""
     main, stated = scene.ledger.main, ending.document.get("rollback")
+    if not (stated and ending.wait):
+        return False
+    target = main.find(stated["to"]).services[service]
+    undone = {*target.changed_parts(ending.base.services[service])}
     meanwhile = [each.services[service] for each in main.since(ending.base)[1:]]
-    return bool(stated and ending.wait) and main.find(stated["to"]).services[service] in meanwhile
+    has_edit = bool(undone) and any(undone.isdisjoint(each.changed_parts(target)) for each in meanwhile)
+    return has_edit or target in meanwhile
 
 
 def confirm_pauses(scene: Scene, commit) -> None:
