@@ -28,7 +28,6 @@ _Chains = Mapping[str, Sequence[str]]
 """The targets (`_ACCEPT` or a chain name) to which each chain may send a given packet."""
 _LOCAL_INTERFACES = ("lo", "podman", "cni-", "docker", "br-", "virbr")
 """Name prefixes of interfaces that carry no traffic from other machines."""
-_SAVE_NFT_HINT = "  # also add this to /etc/nftables.conf"
 SAVED_RULES, _SAVED_RULES_IPV6 = Path("/etc/iptables/rules.v4"), Path("/etc/iptables/rules.v6")
 """The files that netfilter-persistent loads at boot, for example on Oracle Cloud's Ubuntu images."""
 _COMMENT = r'--comment (?:"(?:\\.|[^"\\])*"|\S+)'
@@ -156,8 +155,20 @@ def allow_dns_commands(listed: str, ruleset: str, *, is_saved: bool) -> Iterator
 
 
 def _nft_allow_dns(where: Sequence[str]) -> str:
-    rule = f'{" ".join(where)} iifname "podman*" th dport 53 accept'
-    return f"sudo nft 'insert rule {rule}'{_SAVE_NFT_HINT}"
+    return _nft_insert_command(where, ['iifname "podman*" th dport 53 accept'])
+
+
+def _nft_insert_command(chain: Sequence[str], rules: Iterable[str]) -> str:
+    """Return the command that puts `rules` first in a chain, now and whenever nftables.service loads it.
+
+    A mistake in an edit of nftables.conf would leave the machine without a firewall, so this adds a drop-in.
+    """
+    script = "; ".join(f"insert rule {' '.join(chain)} {each}" for each in rules)
+    folder = "/etc/systemd/system/nftables.service.d"
+    drop_in = r"[Service]\nExecStartPost=-nft '$rules'\nExecReload=-nft '$rules'\n"
+    save = f'printf "{drop_in}" | sudo tee {folder}/podman-{"-".join(chain)}.conf'
+    steps = ('sudo nft "$rules"', f"sudo mkdir -p {folder}", save, "sudo systemctl daemon-reload")
+    return f"rules='{script}'; {' && '.join(steps)}"
 
 
 def _iptables_reachable(output: str) -> tuple[list[str], set[str]]:
@@ -370,16 +381,13 @@ def nft_blockers(
             partial(_nft_targets_by_chain, rules), chain[2], tuple(Traffic), uplinks
         )
         if dropped or (doubts and not allows_inbound):
-            where = " ".join(chain)
             missing = (
                 'iifname "podman*" accept',
                 'oifname "podman*" ct status dnat accept',
                 "ct state established,related accept",
             )
-            inserted = "; ".join(f"insert rule {where} {each}" for each in missing)
-            yield BlockingRule(
-                f"nftables chain {where}", f"sudo nft '{inserted}'{_SAVE_NFT_HINT}", dropped, by
-            )
+            command = _nft_insert_command(chain, missing)
+            yield BlockingRule(f"nftables chain {' '.join(chain)}", command, dropped, by)
 
 
 def _nft_targets_by_chain(rules: Sequence[Mapping[str, Any]], query: _PacketQuery) -> _Chains:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
@@ -83,8 +84,9 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
 
         def run(script: str) -> str:
             enter = ("nsenter", f"--target={holder.pid}", "--net", "--mount", "sh", "-ec")
-            script = script.replace("/etc/iptables", str(tmp_path))
-            return subprocess.check_output([*enter, f'sudo() {{ "$@"; }}\n{script}'], text=True)
+            script = re.sub("/etc/(iptables|systemd/system)", str(tmp_path), script)
+            stubs = 'sudo() { "$@"; }; systemctl() { :; }'
+            return subprocess.check_output([*enter, f"{stubs}\n{script}"], text=True)
 
         monkeypatch.setattr(firewall, "_stdout_or_empty", lambda *words: run(f"{' '.join(words)} || true"))
         monkeypatch.setattr(firewall, "SAVED_RULES", tmp_path / "rules.v4")
@@ -128,11 +130,15 @@ def test_fix_for_oracle_cloud_survives_a_reboot(
 
 
 @pytest.mark.parametrize("fixes_of", [fixes_of_start, fixes_of_doctor])
-def test_fix_for_nftables_opens_only_container_traffic(
-    node: Node, fixes_of: Callable[[Node], list[str]]
+def test_fix_for_nftables_opens_only_container_traffic_and_survives_a_reboot(
+    node: Node, tmp_path: Path, fixes_of: Callable[[Node], list[str]]
 ) -> None:
     node(f"nft '{NATIVE}'")
     assert not connections(node)
     node("\n".join(fixes_of(node)))
+    assert connections(node) == OPEN
+    node(f"nft delete table inet filter; nft '{NATIVE}'")
+    drop_ins = "".join(each.read_text() for each in tmp_path.glob("nftables.service.d/*.conf"))
+    node("\n".join(re.findall("^ExecStartPost=-(.*)", drop_ins, re.MULTILINE)))
     assert connections(node) == OPEN
     assert not blocking_rules(doubts=True) and not fixes_of_start(node)
