@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import replace
 from itertools import groupby
 
 from tests.simulation.oracle.intent import PREVIEW, Commit, Intent
@@ -205,6 +206,9 @@ def has_failed(ledger: Ledger, commit: Commit, service: str, *, since: int) -> b
 
     failed = [each for each in failures_since(ledger, since) if each.service == service]
     # A node does not try a configuration again that has failed before.
+    supplied = list(dict.fromkeys(each.services[service].settings.secret for each in ledger.main.commits))
+    if has_reverted_secret(ledger, service, ledger.main.tip):  # the vault keeps the newest value instead
+        asked |= {replace(each, secret=supplied[-1]) for each in asked}
     is_known_bad = any(
         each.service == service and each.settings in asked for each in failures_since(ledger, 0)
     )
