@@ -204,6 +204,7 @@ def test_import_disables_an_instances_route(world):
 @pytest.mark.system
 def test_production_added_after_staging_gets_seats_and_shares_sign_on(world):
     git(world.mesh, "rm", "-q", "assignments/athens/gitea.yaml", "assignments/sparta/postgres.yaml")
+    world.edit("mesh.yaml", ["allow", "drop"], ["athens"])
     for path, blob in bundled_module("sso").items():
         world.write(path, blob.decode())
     prepare(world)
