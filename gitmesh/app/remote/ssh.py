@@ -31,6 +31,8 @@ _KEEPALIVE = ("-o", "ServerAliveInterval=30")
 
 _AS_ROOT = '[ "$(id -u)" = 0 ] || set -- {sudo} "$@"; exec "$@"'
 """A script that uses sudo only for other users, because Debian omits sudo if root can log in."""
+_EXTEND_PATH = """sh -c 'PATH=$PATH:/usr/local/bin; exec "$@"' sh"""
+"""Since Debian's sudo 1.9.17p2-6, its default PATH lacks the directory of gitmesh."""
 _STARTED = "gitmesh-is-root"
 """A line on standard error that separates the login's messages from the program's.
 
@@ -219,7 +221,7 @@ def _command(route: Route, words: Sequence[str], options: Sequence[str], *, sudo
     if route.demo:
         problem, reason = "this command needs a real server", f"{route.host} is only a folder of the demo"
         raise UnreachableError(problem, reason, REAL_MESH_COMMAND)
-    as_root = ["sh", "-c", _AS_ROOT.format(sudo=sudo), "sh", *words]
+    as_root = ["sh", "-c", _AS_ROOT.format(sudo=f"{sudo} {_EXTEND_PATH}"), "sh", *words]
     return as_root if route.host == HERE else [*ssh_command(route, *options), shlex.join(as_root)]
 
 

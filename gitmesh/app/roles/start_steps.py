@@ -222,7 +222,7 @@ def loopback_step(first: FirstMachine) -> ShellStep:
     return ShellStep(
         first.host,
         f"cat > {SSH_CONFIG}\n"
-        f"for port in $(sshd -T | sed -n 's/^port //p') {first.port}; do\n"
+        f"for port in $(sshd -T | sed -n 's/^[Pp]ort //p') {first.port}; do\n"
         f"  ssh-keyscan -t ed25519 -p \"$port\" {_LOOPBACK} | cut -d' ' -f3 | grep -qFf - /etc/ssh/*.pub "
         "|| continue\n"
         f'  sed -Ei "s,^(origin|mailbox):.*{first.repo}.*,\\1: {url}," /{NODE_FILE}\n'
