@@ -1,6 +1,6 @@
 """Run the quick start on a server that resembles Ubuntu 26.04 on Oracle Cloud.
 
-The server runs in systemd-nspawn until the last test moves it to QEMU, because AppArmor needs a kernel.
+The server runs in systemd-nspawn until the last tests move it to QEMU, because AppArmor needs a kernel.
 The tests share state and run in order.
 """
 
@@ -50,6 +50,10 @@ DATABASE = "example.postgres.postgres"
 CONTAINERS = f"example.caddy.caddy example.gitea.gitea {DATABASE}"
 LIBRARY = "libglib2.0-0t64"
 """A package that conmon links to. conmon is the main process of each container's unit."""
+HARMLESS_DENIAL = re.compile(r'profile="wg-quick" name="/(etc/nsswitch.conf|etc/passwd|proc/\d+/cgroup)"')
+"""bash looks up its user, and Rust's `sort` its processor limit. Both continue without the answer."""
+USE_QEMU = os.environ.get("GITMESH_QEMU") == "1"
+"""Read at import, because tests run without `GITMESH_*` variables."""
 
 
 @pytest.fixture(scope="module")
@@ -151,25 +155,40 @@ def test_site_and_firewall_survive_a_reboot(booted: Lab) -> None:
     assert_doctor_finds_nothing(booted)
 
 
-@pytest.mark.skipif(os.environ.get("GITMESH_QEMU") != "1", reason="emulation is slow: ./dev soak runs it")
-def test_node_works_under_enforcing_apparmor(booted: Lab) -> None:
+@pytest.fixture(scope="module")
+def emulated(booted: Lab) -> Lab:
+    if not USE_QEMU:
+        pytest.skip("emulation is slow: ./dev soak runs it")
     booted[SERVER].run("rm", "/etc/containers/containers.conf")  # the workarounds for systemd-nspawn
     enforce_apparmor(booted[SERVER])
     move_to_qemu(booted, SERVER, 2048)
-    await_site(booted)
-    profiles = json.loads(as_root(booted, "aa-status --json"))["profiles"]
-    assert {profiles[each] for each in ("wg", "wg-quick", "wg-quick//ip", "ssh-keyscan")} == {"enforce"}
-    for container in json.loads(as_root(booted, f"podman container inspect {CONTAINERS}")):
-        profile = as_root(booted, f"cat /proc/{container['State']['Pid']}/attr/apparmor/current")
-        assert profile.startswith("containers-default-") and profile.endswith(" (enforce)")
+    return booted
 
-    run_on_laptop(booted, start_as(USER))
-    in_clone(booted, f"gitmesh node add {SECOND} --on root@{booted.addresses[SECOND]} --yes && gitmesh sync")
+
+def test_wireguard_works_under_enforcing_apparmor(emulated: Lab) -> None:
+    profiles = json.loads(as_root(emulated, "aa-status --json"))["profiles"]
+    assert {profiles[each] for each in ("wg", "wg-quick", "wg-quick//ip", "ssh-keyscan")} == {"enforce"}
+    join = f"gitmesh node add {SECOND} --on root@{emulated.addresses[SECOND]} --yes"
+    run_on_laptop(emulated, f"cd example && {join} && gitmesh sync", within=1800)
     for verb in ("is-active", "reload", "restart"):
-        as_root(booted, f"systemctl {verb} {SERVICE}")
-        assert_tunnel_carries_traffic(booted)
-    assert_doctor_finds_nothing(booted)
-    assert not as_root(booted, "journalctl --boot --output=cat | grep 'apparmor=.DENIED' || true")
+        as_root(emulated, f"systemctl {verb} {SERVICE}")
+        assert_tunnel_carries_traffic(emulated)
+
+
+def test_site_works_in_confined_containers(emulated: Lab) -> None:
+    await_site(emulated)
+    for container in json.loads(as_root(emulated, f"podman container inspect {CONTAINERS}")):
+        assert container["OCIRuntime"] == "crun"
+        profile = as_root(emulated, f"cat /proc/{container['State']['Pid']}/attr/apparmor/current")
+        assert profile.startswith("containers-default-") and "(enforce)" in profile
+
+
+def test_apparmor_denies_nothing_that_gitmesh_needs(emulated: Lab) -> None:
+    run_on_laptop(emulated, start_as(USER))
+    assert_doctor_finds_nothing(emulated)
+    log = as_root(emulated, "journalctl --dmesg --output=cat")
+    denials = re.findall(r'apparmor="DENIED".*', log)
+    assert 'apparmor="STATUS"' in log and not [each for each in denials if not HARMLESS_DENIAL.search(each)]
 
 
 def assert_tunnel_carries_traffic(booted: Lab) -> None:
