@@ -83,6 +83,7 @@ NOT_SHELL = {
 """Text that identifies the messages, patterns and settings that only look like scripts."""
 
 ACCEPTED = {
+    "sh -c 'PATH=$PATH:": "SC2016",  # the shell that sudo starts expands its own PATH
     # The text is meant for another shell, or for sed.
     "runuser -u git -- sh -": "SC2016",
     "credential.helper": "SC2016",
