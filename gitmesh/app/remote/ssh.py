@@ -33,6 +33,7 @@ _AS_ROOT = '[ "$(id -u)" = 0 ] || set -- {sudo} "$@"; exec "$@"'
 """A script that uses sudo only for other users, because Debian omits sudo if root can log in."""
 _EXTEND_PATH = """sh -c 'PATH=$PATH:/usr/local/bin; exec "$@"' sh"""
 """Since Debian's sudo 1.9.17p2-6, its default PATH lacks the directory of gitmesh."""
+_FIND_GITMESH = 'p=/usr/local/bin/gitmesh; if [ -x $p ]; then shift; set -- $p "$@"; fi; '
 _STARTED = "gitmesh-is-root"
 """A line on standard error that separates the login's messages from the program's.
 
@@ -221,7 +222,10 @@ def _command(route: Route, words: Sequence[str], options: Sequence[str], *, sudo
     if route.demo:
         problem, reason = "this command needs a real server", f"{route.host} is only a folder of the demo"
         raise UnreachableError(problem, reason, REAL_MESH_COMMAND)
-    as_root = ["sh", "-c", _AS_ROOT.format(sudo=f"{sudo} {_EXTEND_PATH}"), "sh", *words]
+    script = _AS_ROOT.format(sudo=f"{sudo} {_EXTEND_PATH}")
+    if words[0] == "gitmesh":  # a sudoers rule may allow only that program, and no shell
+        script = _FIND_GITMESH + _AS_ROOT.format(sudo=sudo)
+    as_root = ["sh", "-c", script, "sh", *words]
     return as_root if route.host == HERE else [*ssh_command(route, *options), shlex.join(as_root)]
 
 
