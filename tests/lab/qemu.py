@@ -21,12 +21,16 @@ from tests.real import require
 
 _QEMU = "qemu-system-x86_64"
 _BOOT_SECONDS = 600
-_KERNEL_OPTIONS = (
-    "root=/dev/vda rw console=ttyS0 net.ifnames=0 tsc=reliable "
+KERNEL_OPTIONS = (
+    "rw net.ifnames=0 "
     # Hardening is expensive to emulate. With random addresses, QEMU cannot reuse translated libraries.
     "norandmaps mitigations=off init_on_alloc=0 hardened_usercopy=off randomize_kstack_offset=off"
 )
-_NETWORK = f"[Match]\nName=eth0\n[Network]\nAddress={{address}}/24\nGateway={WORLD}.1\n"
+QEMU_OPTIONS = (
+    *("-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio"),
+    *("-accel", "tcg", "-smp", "1", "-device", "virtio-rng-pci"),
+)
+NETWORK = f"[Match]\nName=eth0\n[Network]\nAddress={{address}}/24\nGateway={WORLD}.1\n"
 _REPLACE_LINK = """\
 set -e
 ip -n "$1" link delete world
@@ -47,27 +51,43 @@ def debian_with_kernel() -> Path:
 def move_to_qemu(booted: Lab, name: str, memory_mib: int) -> None:
     """Reboot a machine of the public network under QEMU. Afterwards, only SSH can run commands on it."""
     machine, address, enclosure = booted[name], booted.addresses[name], booted.network.enclosure
-    root, disk, console = (machine.folder / each for each in ("root", "disk", "console"))
+    root, disk = machine.folder / "root", machine.folder / "disk"
 
-    machine.write("etc/systemd/network/lab.network", _NETWORK.format(address=address))
+    machine.write("etc/systemd/network/lab.network", NETWORK.format(address=address))
     machine.run("systemctl", "enable", "systemd-networkd")
     machine.cut_power()
     enclosure.run("mount", "--bind", str(machine.home), f"{root}/root")
     enclosure.run("mount", "--bind", f"{machine.folder}/containers", f"{root}/var/lib/containers")
     enclosure.run("mkfs.ext4", "-q", "-d", str(root), str(disk), "6G", within=600)
 
+    options = f"root=/dev/vda console=ttyS0 tsc=reliable {KERNEL_OPTIONS}"
+    boot_in_place_of(
+        booted,
+        name,
+        # This model lacks the newer vector instructions, which are expensive to emulate.
+        *(_QEMU, "-cpu", "qemu64", "-m", str(memory_mib)),
+        *("-kernel", f"{root}/vmlinuz", "-initrd", f"{root}/initrd.img", "-append", options),
+        *("-drive", f"file={disk},format=raw,if=virtio,cache=unsafe"),
+    )
+
+
+def boot_in_place_of(booted: Lab, name: str, *command: str) -> None:
+    """Run QEMU with the link of a machine that is off, and wait for its SSH server."""
+    address, enclosure, folder = booted.addresses[name], booted.network.enclosure, booted[name].folder
     enclosure.run("sh", "-c", _REPLACE_LINK, "sh", name)
     qemu = enclosure.start(
-        *(_QEMU, "-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio"),
-        # This model lacks the newer vector instructions, which are expensive to emulate.
-        *("-accel", "tcg", "-cpu", "qemu64", "-smp", "1", "-m", str(memory_mib)),
-        *("-kernel", f"{root}/vmlinuz", "-initrd", f"{root}/initrd.img", "-append", _KERNEL_OPTIONS),
-        *("-drive", f"file={disk},format=raw,if=virtio,cache=unsafe", "-device", "virtio-rng-pci"),
+        *(*command, *QEMU_OPTIONS, "-pidfile", f"{folder}/qemu.pid"),
         *("-nic", "tap,ifname=qemu,script=no,downscript=no,model=virtio-net-pci"),
-        log=console,
+        log=(console := folder / "console"),
     )
     deadline = time.monotonic() + _BOOT_SECONDS
     while enclosure.run("ssh-keyscan", "-t", "ed25519", address, check=False).status:
         if qemu.poll() is not None or time.monotonic() > deadline:
             pytest.fail(f"{name} did not boot under QEMU:\n{console.read_text(errors='replace')[-3000:]}")
         time.sleep(2)
+
+
+def cut_qemu_power(booted: Lab, name: str) -> None:
+    """Stop an emulated machine immediately."""
+    process = (booted[name].folder / "qemu.pid").read_text().strip()
+    booted.network.enclosure.run("sh", "-c", f"kill -KILL {process}")
