@@ -57,6 +57,19 @@ for each in *.deb; do
 done > Packages
 cd ../.. && mv new "$offered"
 """
+_DOWNLOAD = """\
+set -eu
+cd "$1" && mkdir -p apt/lists/partial partial
+sed 'p; s/ trixie / trixie-backports /' "$2/etc/apt/sources.list" > apt/sources.list
+options="-qq -o APT::Architecture=$3 -o APT::Architectures=$3 -o APT::Sandbox::User=root
+    -o Dir::Etc::sourcelist=$PWD/apt/sources.list -o Dir::Etc::sourceparts=/dev/null
+    -o Dir::Etc::trustedparts=$2/etc/apt/trusted.gpg.d -o Dir::State::lists=$PWD/apt/lists
+    -o Dir::State::status=/dev/null -o Dir::Cache=$PWD/apt -o Dir::Cache::archives=$PWD"
+shift 3
+apt-get $options update
+apt-get $options install --download-only --no-install-recommends "$@"
+rm -r apt partial lock
+"""
 
 
 def bare_debian(release: str) -> Path:
@@ -82,6 +95,35 @@ def debian_with(release: str, packages: Sequence[str]) -> Path:
 def node_debian(release: str) -> Path:
     """Return a root filesystem that already has the packages which gitmesh would install."""
     return debian_with(release, ("runc", *_WANTED))
+
+
+def downloaded_packages(architecture: str, packages: Sequence[str]) -> Path:
+    """Return a folder with Debian 13's `packages` and all of their dependencies, for any architecture."""
+
+    def build(folder: Path) -> None:
+        _build("sh", "-c", _DOWNLOAD, "sh", folder, bare_debian("trixie"), architecture, *packages)
+
+    return built_once(CACHE / "trixie" / f"debs-{architecture}-{cache_key(*packages)}", build)
+
+
+def arm64_wheels() -> Path:
+    """Return a folder with gitmesh's locked dependencies for Debian 13 on arm64."""
+    # pip does not derive the older tags from that of Debian 13's C library.
+    platforms = [
+        f"--platform=manylinux{each}_aarch64" for each in ("2014", *(f"_2_{x}" for x in range(17, 42)))
+    ]
+    options = ("--quiet", "--no-deps", "--only-binary=:all:", f"--python-version={_PYTHONS['trixie']}")
+
+    def build(folder: Path) -> None:
+        download = (sys.executable, "-m", "pip", "download", *options, *platforms)
+        _build(*download, "-d", folder, "-r", "/dev/stdin", given=_LOCKED)
+
+    return built_once(CACHE / "trixie" / f"wheels-arm64-{cache_key(_LOCKED)}", build)
+
+
+def _build(*command: str | Path, given: bytes = b"") -> None:
+    done = subprocess.run(command, env=_ENVIRONMENT, input=given, capture_output=True)
+    require(done.returncode == 0, f"a download failed: {done.stderr.decode().strip()}")
 
 
 def install_packages(machine: Machine, *packages: str) -> None:
