@@ -101,6 +101,16 @@ def test_a_long_base_fails_only_when_it_stalls(root, monkeypatch):
         assert job.state_at(later + 1) == state
 
 
+@pytest.mark.parametrize(("has_failed", "state"), [(False, LogState.STARTING), (True, LogState.FAILING)])
+def test_the_wait_for_other_backups_does_not_count(root, has_failed, state):
+    job, busy_until = Job(root, Mock()), NOW + UNSAVED_SECONDS
+    if has_failed:
+        job.state.failures[BackupTask.BACKUP] = TaskFailure(BackupCause.DUMP, "no", 1, NOW)
+    job.state_at(0)
+    for later, expected in ((0, state), (UNSAVED_SECONDS - 1, state), (UNSAVED_SECONDS, LogState.FAILING)):
+        assert log_status(job, busy_until + later, is_running=False, busy_until=busy_until).state is expected
+
+
 def test_the_wait_for_a_servers_data_does_not_count(root):
     job = Job(root, Mock())
     job.state_at(0)

@@ -89,12 +89,14 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
         else:
             BackupWorker(node).run_due()
             jobs = backup_jobs(node, bundle)
+    last_runs = [job.state.last_run for job in jobs if job.state.last_run <= node.now]
+    busy_until = node.now if running else max(last_runs, default=0)
     sets, final, servers = {}, {}, set[str]()
     logs = {id_: LogStatus(state=LogState.UNCOVERED, message=why) for id_, why in spec.without_log.items()}
     for job in jobs:
         status, is_running = job.state.status, job.identity in held
         if isinstance(job, LogBackup):
-            logs |= _report_log(node, job, found, is_running=is_running)
+            logs |= _report_log(node, job, found, busy_until, is_running=is_running)
             continue
         if may_start or is_running:
             servers |= job.needed_servers(node.now, is_running=is_running)
@@ -118,7 +120,7 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
 
 
 def _report_log(
-    node: LocalNode, job: LogBackup, found: BackupFindings, *, is_running: bool
+    node: LocalNode, job: LogBackup, found: BackupFindings, busy_until: int, *, is_running: bool
 ) -> dict[str, LogStatus]:
     """Add the job's conditions to `found`, and return its server's status if it is covered."""
     failed_tasks = _job_conditions(node, job, 0, is_running=is_running)
@@ -128,7 +130,8 @@ def _report_log(
     )
     if not job.is_covered:
         return {}
-    status, look = log_status(job, node.now, is_running=is_running), next_look(job, node.now)
+    status = log_status(job, node.now, is_running=is_running, busy_until=busy_until)
+    look = next_look(job, node.now)
     found.conditions += log_conditions(job.server, status)
     found.conditions += gap_conditions(job, node.now)
     found.wake = look if found.wake is None else min(found.wake, look)

@@ -23,10 +23,14 @@ from gitmesh.host.node.log_idle import TARGET_FILE, is_late
 from gitmesh.host.pull.backups.log_backup import LogBackup
 
 _GAP_REPORTED_SECONDS = 3600
+_NOT_STARTED = "its base has not started"
 
 
-def log_status(job: LogBackup, now: int, *, is_running: bool) -> LogStatus:
-    """Return the status of a covered server. `is_running` says whether a worker has its job."""
+def log_status(job: LogBackup, now: int, *, is_running: bool, busy_until: int = 0) -> LogStatus:
+    """Return the status of a covered server. `is_running` says whether a worker has its job.
+
+    `busy_until` is when a worker last ran any task. A base that only awaits its turn has not stalled.
+    """
     status, identity = _uploader_status(job, now, is_running=is_running), job.declared.as_
     if status.state is not LogState.STARTING or _awaits_server(job):
         end_wait(job.root, identity)
@@ -36,7 +40,9 @@ def log_status(job: LogBackup, now: int, *, is_running: bool) -> LogStatus:
         restart_wait(job.root, identity, now)
     elif now - since >= UNSAVED_SECONDS:
         cause, message = _why_no_base(job, is_running=is_running)
-        return replace(status, state=LogState.FAILING, unsaved_since=since, cause=cause, message=message)
+        if message != _NOT_STARTED or now - busy_until >= UNSAVED_SECONDS:
+            return replace(status, state=LogState.FAILING, unsaved_since=since, cause=cause, message=message)
+        restart_wait(job.root, identity, busy_until)
     return status
 
 
@@ -54,7 +60,7 @@ def _why_no_base(job: LogBackup, *, is_running: bool) -> tuple[str, str]:
         return BackupCause.TIMEOUT, "its base makes no progress"
     if failure:
         return failure.cause, failure.message
-    return BackupCause.PENDING, "its base has not started"
+    return BackupCause.PENDING, _NOT_STARTED
 
 
 def _uploader_status(job: LogBackup, now: int, *, is_running: bool) -> LogStatus:
