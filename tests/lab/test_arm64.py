@@ -1,4 +1,4 @@
-"""Run a mesh on an emulated arm64 server with Debian 13.
+"""Run a mesh on an emulated arm64 server with Debian 13, and then recover it on an x86-64 server.
 
 The x86-64 laptop is a simulated Mac with a gitmesh wheel. The tests share state and run in order.
 """
@@ -9,6 +9,7 @@ import json
 import os
 import re
 import shlex
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -16,10 +17,11 @@ from datetime import UTC, datetime
 import pytest
 
 from tests.lab.arm64 import replace_with_arm64
-from tests.lab.backup_site import CREDENTIAL, STORAGE, serve_storage
+from tests.lab.backup_site import CREDENTIAL, KEYS, STORAGE, serve_storage
 from tests.lab.lab import Lab
 from tests.lab.mac_laptop import install_mac
-from tests.lab.quick_start import LAPTOP, SERVER, START, boot_machines, password_in, run_on_laptop
+from tests.lab.qemu import cut_qemu_power
+from tests.lab.quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, password_in, run_on_laptop
 from tests.lab.two_architectures import offer_images_for_both
 from tests.wheel import installed_wheel
 
@@ -72,6 +74,14 @@ class Reader:
     def point_site_at(self, name: str) -> None:
         self.run(f"sed -i '/{SITE}/d' /etc/hosts && echo {self.booted.addresses[name]} {SITE} >> /etc/hosts")
 
+    def await_log(self) -> str:
+        """Wait until the continuous backup has every write so far, and return a second that follows them."""
+        time.sleep(1)
+        second = f"{datetime.now(UTC):%FT%TZ}"
+        is_restorable = f"gitmesh restore miniflux --at {second} --dry-run"
+        self.run(f"cd example; for _ in $(seq 60); do sleep 20; {is_restorable} && exit; done; exit 1")
+        return second
+
 
 @pytest.fixture(scope="module")
 def reader(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Reader]:
@@ -101,5 +111,32 @@ def test_restore_returns_to_the_backup(reader: Reader) -> None:
     reader.gitmesh(f"backup enable {STORAGE} --storage-key {CREDENTIAL} --continuous 7d --yes")
     reader.write("undone")
     reader.point = re.findall(r"restore point (\w{8})", reader.gitmesh("restore miniflux --yes"))[0]
+    assert reader.titles() == {"saved"}
+    assert "found 1000" in reader.sql(SEARCH)
+
+
+def test_log_is_replayed_on_arm64(reader: Reader) -> None:
+    reader.write("logged")
+    second = reader.await_log()
+    reader.write("undone")
+    reader.gitmesh(f"restore miniflux --at {second} --yes")
+    assert reader.titles() == {"saved", "logged"}
+
+
+def test_log_from_arm64_is_replayed_on_x86_64(reader: Reader) -> None:
+    reader.write("last")
+    reader.await_log()
+    time.sleep(120)  # a restore can ask a running server for its last minute, but a recovery cannot
+    cut_qemu_power(reader.booted, SERVER)
+    reader.point_site_at(SECOND)
+    host = f"root@{reader.booted.addresses[SECOND]}"
+    reader.run(f"rm -rf example; gitmesh recover {STORAGE} {host} {KEYS} --storage-key {CREDENTIAL} --yes")
+    found = reader.sql(f"SELECT version(); {SEARCH}")
+    assert "on x86_64-" in found and "found 1000" in found
+    assert reader.titles() == {"saved", "logged", "last"}
+
+
+def test_dump_from_arm64_is_restored_on_x86_64(reader: Reader) -> None:
+    reader.gitmesh(f"restore miniflux --at {reader.point} --yes")
     assert reader.titles() == {"saved"}
     assert "found 1000" in reader.sql(SEARCH)
