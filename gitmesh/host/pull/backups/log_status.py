@@ -23,7 +23,6 @@ from gitmesh.host.node.log_idle import TARGET_FILE, is_late
 from gitmesh.host.pull.backups.log_backup import LogBackup
 
 _GAP_REPORTED_SECONDS = 3600
-_NOT_STARTED = "its base has not started"
 
 
 def log_status(job: LogBackup, now: int, *, is_running: bool, busy_until: int = 0) -> LogStatus:
@@ -40,7 +39,8 @@ def log_status(job: LogBackup, now: int, *, is_running: bool, busy_until: int = 
         restart_wait(job.root, identity, now)
     elif now - since >= UNSAVED_SECONDS:
         cause, message = _why_no_base(job, is_running=is_running)
-        if message != _NOT_STARTED or now - busy_until >= UNSAVED_SECONDS:
+        awaits_turn = cause == BackupCause.PENDING and job.has_secrets
+        if not awaits_turn or now - busy_until >= UNSAVED_SECONDS:
             return replace(status, state=LogState.FAILING, unsaved_since=since, cause=cause, message=message)
         restart_wait(job.root, identity, busy_until)
     return status
@@ -60,7 +60,7 @@ def _why_no_base(job: LogBackup, *, is_running: bool) -> tuple[str, str]:
         return BackupCause.TIMEOUT, "its base makes no progress"
     if failure:
         return failure.cause, failure.message
-    return BackupCause.PENDING, _NOT_STARTED
+    return BackupCause.PENDING, "its base has not started"
 
 
 def _uploader_status(job: LogBackup, now: int, *, is_running: bool) -> LogStatus:
