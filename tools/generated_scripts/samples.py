@@ -55,7 +55,10 @@ GENERATORS = {
         "_in_container(server, _PROGRAMS['mariadb'].stamp, **words)",
         "_stop(source, ['forge-server-1'])",
     ),
-    "host/node/firewall.py": ("_insert_command(_DNS_RULES, is_saved=True)",),
+    "host/node/firewall.py": (
+        "_insert_command(_DNS_RULES, is_saved=True)",
+        "_nft_allow_dns(('inet', 'filter', 'input'))",
+    ),
     "host/pull/poll_script.py": (
         "poll_script(Path('/'), [PollStep(5), PollStep(10), PollStep(20, True)], watched)",
     ),

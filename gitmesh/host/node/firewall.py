@@ -165,10 +165,12 @@ def _nft_insert_command(chain: Sequence[str], rules: Iterable[str]) -> str:
     """
     script = "; ".join(f"insert rule {' '.join(chain)} {each}" for each in rules)
     folder = "/etc/systemd/system/nftables.service.d"
-    drop_in = r"[Service]\nExecStartPost=-nft '$rules'\nExecReload=-nft '$rules'\n"
-    save = f'printf "{drop_in}" | sudo tee {folder}/podman-{"-".join(chain)}.conf'
-    steps = ('sudo nft "$rules"', f"sudo mkdir -p {folder}", save, "sudo systemctl daemon-reload")
-    return f"rules='{script}'; {' && '.join(steps)}"
+    drop_in = r"[Service]\nExecStartPost=-nft '%s'\nExecReload=-nft '%s'\n"
+    save = f'printf "{drop_in}" "$rules" "$rules" | sudo tee {folder}/podman-{"-".join(chain)}.conf'
+    return (
+        f"""rules='{script}'; sudo nft "$rules" && sudo mkdir -p {folder} && {save} """
+        "&& sudo systemctl daemon-reload"
+    )
 
 
 def _iptables_reachable(output: str) -> tuple[list[str], set[str]]:
