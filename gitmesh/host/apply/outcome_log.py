@@ -26,7 +26,7 @@ from gitmesh.core.model.service_outcomes import MAX_OUTCOMES, ConfigOutcome, Con
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.health import sample_sites
 from gitmesh.host.apply.summary import ApplySummary
-from gitmesh.host.apply.versions import has_rotated_secret
+from gitmesh.host.apply.versions import has_renamed_secret, has_rotated_secret
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.home import HOME
 from gitmesh.host.node.programs import ContainerError
@@ -118,7 +118,7 @@ def may_apply_stop_first(root: RootDir, version: FilledAssignment, applied: Appl
     Its configuration must have been healthy here, like the target of a rollback. A changed secret is untried,
     and no rollback would bring the old one back.
     """
-    if has_rotated_secret(version, applied):
+    if has_rotated_secret(version, applied) or has_renamed_secret(version, applied):
         return False
     config, log = _fingerprint(version.spec), _load(root).get(module_of(version.id), ())
     same = (each for each in log if each.config == config or each.digest == version.digest)

@@ -125,6 +125,17 @@ def has_rotated_secret(new: FilledAssignment, was: AppliedAssignment) -> bool:
     return any(part.startswith(SECRET_PART) and running.get(part, mark) != mark for part, mark in wanted)
 
 
+def has_renamed_secret(new: FilledAssignment, was: AppliedAssignment) -> bool:
+    """Return whether a move has given a secret another ID, under which its value cannot be compared."""
+    running = {part for e in was.containers.values() for part in (*e.frame, *e.content)}
+    wanted = {part for e in new.containers.values() for part in (*e.marks.frame, *e.marks.content)}
+    gone, added = (
+        {each.partition(".")[2] for each in parts if each.startswith(SECRET_PART)}
+        for parts in (running - wanted, wanted - running)
+    )
+    return not gone.isdisjoint(added)
+
+
 def _fallback_bundle(
     new: FilledAssignment | None, was: AppliedAssignment, history: RunHistory | None, on_hold: bool
 ) -> str | None:
