@@ -57,7 +57,7 @@ _LOCAL_SUFFIXES = (".home.arpa", ".internal", ".local")
 """Suffixes of names for which Caddy uses its own certificate authority."""
 _WEB_PORTS = (80, 443)
 PLATFORMS_DOC = "`gitmesh help node-settings tested-platforms`"
-_TESTED_PLATFORMS = ("debian 12 on x86_64", "debian 13 on x86_64")
+_TESTED_PLATFORMS = ("debian 12 on x86_64", "debian 13 on x86_64", "debian 13 on aarch64")
 _UNINSTALL_DOC = "`gitmesh help manage-nodes uninstall-gitmesh`"
 _RESTORE_DOC = "`gitmesh help disaster-recovery restore-the-first-node`"
 

@@ -113,8 +113,8 @@ def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, 
     passwordless sudo. If you have no DOMAIN, use `home.arpa`; Caddy then issues certificates from its own
     authority.
 
-    It is tested with Debian 12 and 13 on x86-64, and partly on emulated arm64. Real Ubuntu is untested; see
-    `gitmesh help node-settings tested-platforms`.
+    It is tested with Debian 12 and 13 on x86-64, Debian 13 on emulated arm64, and a Debian server with parts
+    of Ubuntu 26.04. Real Ubuntu is untested; see `gitmesh help node-settings tested-platforms`.
 
     Checks the machine, lists any problems and asks for confirmation. Then installs packages, gitmesh, the
     mesh's git remote, the vault, Caddy and PostgreSQL, and creates the mesh repository in a local folder.

@@ -39,7 +39,8 @@ UNINSTALLABLE = {
     ("system", "arch", "podman", "is_tested"),
     [
         ("debian 12", "x86_64", "4.3.1+ds1-8", True),
-        ("debian 13", "aarch64", "5.4.2+ds1-2", False),
+        ("debian 13", "aarch64", "5.4.2+ds1-2", True),
+        ("debian 12", "aarch64", "4.3.1+ds1-8", False),
         ("ubuntu 24.04", "x86_64", "4.9.3+ds1-1ubuntu0.2", False),
         ("ubuntu 26.04", "x86_64", "5.7.0", False),
     ],
