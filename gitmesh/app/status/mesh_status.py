@@ -148,7 +148,7 @@ def status_of(
         mesh=mesh.name,
         seq=head.deploy.seq,
         commit=head.approval.source.commit,
-        nodes=nodes,
+        nodes=_naming_former_leads(nodes, published),
         expiries=expiries,
         rotations=rotations,
         rollouts=_rollouts(published),
@@ -201,6 +201,20 @@ def _watcher_commands(status: MeshStatus, mesh: Mesh, formats: str) -> list[str]
         return upgrade
     watcher = choose_watcher(mesh, [node_of(lead)])
     return [*upgrade, f"gitmesh set {module_of(lead)} replicas={watcher} --sync"] if watcher else []
+
+
+def _naming_former_leads(nodes: Sequence[NodeStatus], published: PublishedMesh) -> list[NodeStatus]:
+    """Add to a new lead's wait the nodes that it waits for, which its own node does not know."""
+    paused = {each.node for each in nodes if each.paused}
+
+    def explain(wait: Condition) -> Condition:
+        if wait.reason is not Reason.AWAITS_ROLLOUT:
+            return wait
+        former = map(node_of, published.record.of(wait.subject).former_leads)
+        names = join_with_and([f"{each} (paused)" if each in paused else each for each in former])
+        return replace(wait, message=f"{wait.message}; it waits for {names}") if names else wait
+
+    return [replace(each, conditions=list(map(explain, each.conditions))) for each in nodes]
 
 
 def _unfinished_removals(mesh: Mesh) -> Iterator[str]:
