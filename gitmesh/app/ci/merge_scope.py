@@ -181,12 +181,15 @@ def _under_deployed_leads(
 ) -> dict[str, frozenset[RevisionPart]]:
     """Name moved services by their new leads, and drop those that another change has restored meanwhile."""
     moved = {module_of(id_): id_ for id_, event in events.items() if event is HistoryEvent.MOVED}
-    added = {module_of(id_): id_ for id_, event in events.items() if event is HistoryEvent.ADDED}
+    added, removed = (
+        {module_of(id_): id_ for id_, event in events.items() if event is kind}
+        for kind in (HistoryEvent.ADDED, HistoryEvent.REMOVED)
+    )
     found: dict[str, frozenset[RevisionPart]] = {}
     for id_, parts in altered.items():
         lead = id_ if id_ in events or RevisionPart.COPIES not in deployed.get(id_, ()) else None
         if id_ not in deployed and id_ not in new:  # it left that node before it was deployed
-            lead = moved.get(module_of(id_)) or added.get(module_of(id_))
+            lead = {**removed, **added, **moved}.get(module_of(id_))
         if (lead := lead or moved.get(module_of(id_))) and lead in deployed:
             found[lead] = found.get(lead, frozenset()) | parts
     return found
