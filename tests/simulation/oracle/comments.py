@@ -79,7 +79,11 @@ def why_not_superseded(ledger: Ledger, commit: Commit) -> Iterator[Falsehood]:
         has_new_caller = {*each.callers} - {*parent.callers}
         has_new_address = {*each.services["shop"].changed_parts(parent.services["shop"])} & _OF_ADDRESS
         is_about_calls = has_new_caller if each is commit else has_new_address
-        return {*each.paths, *ledger.main.changed_services(each), *(["calls"] if is_about_calls else [])}
+        # A new address also alters each caller, which a later commit may remove.
+        gone = {*parent.callers} - {*each.callers}
+        callers = (each.callers if has_new_address else ()) if each is commit else gone
+        altered = (*ledger.main.changed_services(each), *(f"caller@{node}" for node in callers))
+        return {*each.paths, *altered, *(["calls"] if is_about_calls else [])}
 
     if all(touched(commit).isdisjoint(touched(each)) for each in ledger.main.since(commit)[1:]):
         yield Falsehood("not-replaced", "no later commit has changed its files or services")
