@@ -25,7 +25,7 @@ from tests.vault.helpers import (
 )
 from tests.world import DATABASE, DAY, World, git
 
-pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+pytestmark = pytest.mark.integration  # libgit2 1.9.8 cannot copy a malformed tree, so these need real git
 
 THEIRS = "refs/gitmesh/confirms/athens"
 
