@@ -61,6 +61,8 @@ def read_time(text: str, now: float, zone: tzinfo | None = UTC) -> TypedTime | N
 def _from_fields(fields: dict[str, str], now: float, zone: tzinfo | None) -> TypedTime:
     offset = fields["offset"] or ("Z" if fields["utc"] else "")
     digits = ":".join(fields[each].zfill(2) for each in ("hour", "minute", "second"))
+    if digits.startswith("24"):  # since Python 3.14, this would be read as the start of the same day
+        raise ValueError(digits)
     clock = time.fromisoformat(digits + fields["fraction"] + offset)
     zone, typed_day = clock.tzinfo or zone, fields.get("date")
     day = date.fromisoformat(typed_day) if typed_day else datetime.fromtimestamp(now, zone).date()

@@ -373,6 +373,7 @@ def test_node_offsets_match_source_text() -> None:
 
 
 def test_reading_needs_no_slow_import() -> None:
+    pytest.importorskip("ryaml")  # without it, as on Python 3.15, ruamel.yaml reads every file
     program = (
         "import sys; from gitmesh.repo.yaml.document import check, read; "
         "value, refusals = read('f', b'uses: [smtp]'); assert not refusals; "
