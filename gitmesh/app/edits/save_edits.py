@@ -174,6 +174,13 @@ def can_publish(checkout: Checkout) -> bool:
     return bool(is_deployable or (branch and reviewed_forge(folder)))
 
 
+def adds_plaintext_password(before: Checkout, after: Checkout) -> bool:
+    if not (found := plaintext_password_warnings(after.mesh)):
+        return False
+    known = {each.subject for each in plaintext_password_warnings(before.mesh)}
+    return any(each.subject not in known for each in found)
+
+
 def next_step(after: Checkout, actions: Sequence[tuple[str, str]], *, is_new: bool = True) -> str:
     """Return the last line of an edit, with how to fix or deploy it, or else how to commit it."""
     folder = after.folder

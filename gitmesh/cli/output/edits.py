@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import click
 
-from gitmesh.app.edits.save_edits import MeshEdit, next_step, save_edit
+from gitmesh.app.edits.save_edits import MeshEdit, adds_plaintext_password, next_step, save_edit
 from gitmesh.app.images.architectures import require_images
 from gitmesh.app.workspace.local_git import is_unpublished
 from gitmesh.cli.output.commit_hints import is_proposing, is_syncing, print_commit_hint
@@ -38,7 +38,10 @@ def save_and_print(edit: MeshEdit, form: str, extra_json: Mapping[str, Json] | N
     if saved.refusals and not (is_syncing() or change_options().reviews):  # both report the refusals later
         click.echo("\nstill to fix:\n")
         click.echo(refusals_text(saved.refusals, saved.after.files))
-    print_commit_hint(next_step(saved.after, saved.actions, is_new=bool(saved.written)))
+    if adds_plaintext_password(edit.checkout, saved.after):  # publishing would be refused
+        print_commit_hint("the edit is not deployed; first replace its plaintext password, as shown above")
+    else:
+        print_commit_hint(next_step(saved.after, saved.actions, is_new=bool(saved.written)))
 
 
 def print_staged(form: str, *, with_undo: bool = True) -> None:

@@ -96,3 +96,8 @@ def test_add_on_a_branch_awaits_a_merge_and_no_approval(attempt):
 
 def test_removal_mentions_the_purge_once(attempt):
     assert output_of(attempt.world, "remove notes --dry-run").count("purge") == 1
+
+
+def test_edit_with_a_plaintext_password_suggests_no_deployment(attempt):
+    output = output_of(attempt.world, "set notes env.DB_PASSWORD=k3Jx9Qm2Lw8Zr5Tnq --yes")
+    assert "--secret" in output and "sync --commit" not in output
