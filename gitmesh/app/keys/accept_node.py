@@ -5,17 +5,20 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from gitmesh.app.edits.save_edits import write_changes
+from gitmesh.app.edits.save_edits import edit_errors, write_changes
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_command
+from gitmesh.app.log import warn
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import mailbox_url
 from gitmesh.app.workspace.origin import operator_access, scratch_repo
+from gitmesh.core.model.format_versions import V0_7, is_strict
 from gitmesh.core.model.mesh import Keys, Node
 from gitmesh.repo.git.objects import MalformedCommitError, read_file
 from gitmesh.repo.git.transport import ResourceLimits, fetch
+from gitmesh.repo.yaml.edit import drop
 from gitmesh.trust.enrolment import FILE, LIMIT, next_epoch, open_enrolment
 from gitmesh.trust.errors import VerificationError, VerificationReason
 
@@ -41,7 +44,14 @@ def verify_enrolment(checkout: Checkout, name: str, read_enrolment: Callable[[],
 
 def accept_keys(checkout: Checkout, name: str, keys: Keys) -> NodeFile:
     """Write verified keys to the node's file. The caller must compare their fingerprint first."""
-    file = NodeFile(name, checkout.files[f"nodes/{name}.yaml"]).with_keys(keys, checkout.mesh.nodes[name])
+    node = checkout.mesh.nodes[name]
+    file = NodeFile(name, checkout.files[f"nodes/{name}.yaml"]).with_keys(keys, node)
+    is_new_machine = node.keys is not None and node.enrol is not None
+    if is_new_machine and "arch" in node.machine and is_strict(checkout.mesh.gitmesh, V0_7):
+        # An enrolment does not state the architecture, and a wrong one would defeat the checks on restores.
+        with edit_errors(file.path):
+            file = NodeFile(name, drop(file.blob, ["machine", "arch"]))
+        warn(f"note: set `machine.arch` in {file.path} to the output of `uname -m` on the new machine")
     file.check(checkout)
     write_changes(checkout, {file.path: file.blob})
     return file

@@ -27,7 +27,7 @@ from gitmesh.core.model.format_versions import formats_of
 from gitmesh.core.model.isolation import INTERFACE_ADDRESSES
 from gitmesh.core.model.mesh import Mesh, Node
 from gitmesh.core.model.remotes import KeyRole
-from gitmesh.core.resolve.architecture_checks import REINDEX, foreign_postgres_servers
+from gitmesh.core.resolve.architecture_checks import foreign_postgres_servers
 from gitmesh.host.node.installation import SSH_FILES
 from gitmesh.host.node.interfaces import PRINT_INTERFACES, stable_addresses
 from gitmesh.repo.yaml.edit import put
@@ -74,7 +74,10 @@ def enrol_on(checkout: Checkout, file: NodeFile, host: str, on_step: StepCallbac
     file = file.with_keys(keys, node)
     if arch := _detect_architecture(host):
         for id_ in foreign_postgres_servers(after.mesh, node, arch):
-            warn(f"warning: {id_} has PostgreSQL files of another architecture; after a restore, {REINDEX}")
+            warn(
+                f"warning: the PostgreSQL files of {id_} cannot be restored safely on {arch} "
+                "(see `gitmesh help move-service`)"
+            )
         with edit_errors(file.path):
             file = NodeFile(file.name, put(file.blob, ["machine", "arch"], arch))
     file = with_network_settings(after, file, host)

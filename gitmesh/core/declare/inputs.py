@@ -103,12 +103,11 @@ def select_nodes(resolution: Resolution, nodes: Collection[str]) -> Resolution:
 
 def _hide_resolver_state(resolution: Resolution) -> Resolution:
     """Remove fields that change often and that only the resolver reads. A builder that uses one fails."""
+    resolver_only = ("unassigned", "next_orphan", "next_transfer", "restored", "copy_ports", "architectures")
     return replace(
         _without(resolution, "ports", "taken_up"),
         mesh=_without(resolution.mesh, "purges", "dropped_in", "overrides", "catalogues"),
-        record=_without(
-            resolution.record, "unassigned", "next_orphan", "next_transfer", "restored", "copy_ports"
-        ),
+        record=_without(resolution.record, *resolver_only),
     )
 
 

@@ -239,6 +239,7 @@ class Record(Struct, frozen=True):
     - `transfers`, `next_transfer`: the open transfers by ID, and the number of the next one.
     - `restored`: by identity, the last restore request that was consumed.
     - `backups`: by identity, the node key of each backup generation (`core.resolve.backups`).
+    - `architectures`: by node key in `backups`, its machine's CPU architecture, if known. Since 0.7.0.
     - `removed_backups`: the state of those identities that have no assignment (`core.data.removed_backups`).
     - `final_points`: by identity, the orphans that await a restore point (`core.resolve.final_points`).
     - `tags`: by `MODULE@DIGEST`, the tag of each image with versioned data (`core.resolve.upgrade_digests`).
@@ -267,6 +268,7 @@ class Record(Struct, frozen=True):
     overview_free_text: bool = False
     final_points: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     copy_ports: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    architectures: Mapping[str, str] = field(default_factory=dict)
 
     def transfers_of(self, identity: str) -> list[RecordedTransfer]:
         """Return an application's open transfer, if any, followed by its reversal."""

@@ -14,7 +14,8 @@ from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Mesh, Module, Node, has_other_architecture
 from gitmesh.core.model.record import DataOrigin
 from gitmesh.core.model.refusal import Code, Fix, Refusal
-from gitmesh.core.model.transfer import Storage
+from gitmesh.core.model.transfer import Part, Storage, Transfer
+from gitmesh.core.resolve.backups import key_architectures
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 _DATA_FOLDERS = ("/var/lib/postgresql", "/bitnami/postgresql")
@@ -54,19 +55,13 @@ def check_architectures(draft: ResolutionDraft) -> Iterator[Refusal]:
         copied = dict(_declared_copies(draft, id_))
         for name, origin in {**copied, **entry.moving}.items():
             if is_trusted(mesh, origin.node):  # a lost node's data starts empty or is restored
-                yield from _check_copy(mesh, Code.MOVE_UNSAID, id_, name, mesh.nodes[origin.node])
+                yield from _check_move(mesh, id_, name, origin.node)
     for spec in (each.spec for id_, each in record.transfers.items() if id_ not in draft.record.transfers):
         for part in () if spec.undoes else spec.parts:
-            source, code = mesh.nodes.get(part.source.node), Code.MOVE_UNSAID
-            if part.source.kind is Storage.POINT:  # the node of its generation took the point
-                keys = draft.record.backups.get(record.of(spec.copy_of or spec.assignment).as_, ())
-                key = dict(enumerate(keys, 1)).get(part.source.generation)
-                source = next(
-                    (each for each in mesh.nodes.values() if each.keys and each.keys.sign == key), None
-                )
-                code = Code.RESTORE_REFUSED
-            if source:
-                yield from _check_copy(mesh, code, spec.assignment, part.name, source)
+            if part.source.kind is Storage.POINT:
+                yield from _check_restore(draft, spec, part)
+            elif part.source.node in mesh.nodes:
+                yield from _check_move(mesh, spec.assignment, part.name, part.source.node)
 
 
 def _declared_copies(draft: ResolutionDraft, id_: str) -> Iterator[tuple[str, DataOrigin]]:
@@ -77,24 +72,47 @@ def _declared_copies(draft: ResolutionDraft, id_: str) -> Iterator[tuple[str, Da
             yield from ((name, each) for each in origins if each not in before.unconfirmed.get(name, ()))
 
 
-def _check_copy(mesh: Mesh, code: Code, id_: str, name: str, source: Node) -> Iterator[Refusal]:
-    module, target = mesh.modules[module_of(id_)], mesh.nodes[node_of(id_)]
-    if name not in postgres_directories(module) or not has_other_architecture(
-        source, target.machine.get("arch")
+def _check_move(mesh: Mesh, id_: str, name: str, source: str) -> Iterator[Refusal]:
+    arch = mesh.nodes[source].machine.get("arch")
+    if name in postgres_directories(mesh.modules[module_of(id_)]) and has_other_architecture(
+        mesh.nodes[node_of(id_)], arch
     ):
+        yield _refuse_copy(mesh, Code.MOVE_UNSAID, id_, name, str(arch))
+
+
+def _check_restore(draft: ResolutionDraft, spec: Transfer, part: Part) -> Iterator[Refusal]:
+    """Compare the restoring node with the machine that took the point, which its generation identifies."""
+    mesh, id_ = draft.mesh, spec.assignment
+    keys = draft.record.backups.get(draft.next_record.of(spec.copy_of or id_).as_, ())
+    key = dict(enumerate(keys, 1)).get(part.source.generation, "")
+    arch, target = key_architectures(mesh, draft.record).get(key), mesh.nodes[node_of(id_)]
+    if not arch or part.name not in postgres_directories(mesh.modules[module_of(id_)]):
         return
-    fix = f"choose a node that is {source.machine['arch']}"
+    is_replaced = not any(each.keys and each.keys.sign == key for each in mesh.nodes.values())
+    if has_other_architecture(target, arch):
+        yield _refuse_copy(mesh, Code.RESTORE_REFUSED, id_, part.name, arch)
+    elif is_replaced and "arch" not in target.machine:
+        yield Refusal(
+            Code.RESTORE_REFUSED,
+            f"{id_}.{part.name}",
+            f"these PostgreSQL files need {arch}, and the architecture of {target.name} is unknown",
+            mesh.assignments[id_].at,
+            answers=(Fix(f"set `machine.arch` in {target.at.file} to the output of `uname -m` there"),),
+        )
+
+
+def _refuse_copy(mesh: Mesh, code: Code, id_: str, name: str, arch: str) -> Refusal:
+    module, target = mesh.modules[module_of(id_)], mesh.nodes[node_of(id_)]
+    fix = f"choose a node that is {arch}"
     if _provides_postgres(module):
         verb = "restore each consumer" if code is Code.RESTORE_REFUSED else "pin each consumer"
         fix = f"instead, assign a new {module.name} to {target.name}, and {verb} there, which loads a dump"
-    yield Refusal(
+    override = f"set `machine.arch: {arch}` in {target.at.file} until they are there"
+    return Refusal(
         code,
         f"{id_}.{name}",
-        f"PostgreSQL's files from {source.name} ({source.machine['arch']}) can give wrong query results on "
-        f"{target.name} ({target.machine['arch']})",
+        f"PostgreSQL's files from {arch} can give wrong query results on {target.name} "
+        f"({target.machine['arch']})",
         mesh.assignments[id_].at,
-        answers=(
-            Fix(fix),
-            Fix(f"or, to copy the files anyway, remove `arch` from {source.at.file}, and then {REINDEX}"),
-        ),
+        answers=(Fix(fix), Fix(f"or, to copy the files anyway, {override}, and then {REINDEX}")),
     )

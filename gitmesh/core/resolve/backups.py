@@ -6,13 +6,14 @@ node key. Its node receives the passwords of all generations, and a former node 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 
 from msgspec.structs import replace
 
 from gitmesh.core.model.backup import CREDENTIAL, PASSWORD_PREFIX, borrowed_password_id
 from gitmesh.core.model.database_images import POSTGRESQL, database_or_mirror
 from gitmesh.core.model.declaration import MESH_MODULE
+from gitmesh.core.model.format_versions import V0_7, can_read
 from gitmesh.core.model.hosted import is_hosted
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Mesh, Provision
@@ -85,15 +86,28 @@ def saves_before_release(mesh: Mesh, record: Record, id_: str) -> bool:
     return is_application(mesh, id_) and any(exclusions(mesh, id_, name) is not None for name in data)
 
 
-def next_generations(mesh: Mesh, before: Record, record: Record) -> Mapping[str, tuple[str, ...]]:
-    """Return, by identity, the node key of each generation. Entries outlive their assignment."""
+def with_generations(mesh: Mesh, before: Record, record: Record, formats: str) -> Record:
+    """Return `record` with the node key and architecture of each generation, which outlive its assignment."""
     generations = dict(before.backups)
     for id_, entry in record.assignments.items() if mesh.backup else ():
         node, known = mesh.nodes[node_of(id_)], generations.get(entry.as_, ())
         has_data = entry.places or any(dumped_requirements(mesh, record, id_))
         if has_data and is_application(mesh, id_) and node.keys and known[-1:] != (node.keys.sign,):
             generations[entry.as_] = (*known, node.keys.sign)
-    return generations
+    known_machines = key_architectures(mesh, before) if can_read(formats, V0_7) else {}
+    writers = {key for keys in generations.values() for key in keys}
+    architectures = {key: arch for key, arch in sorted(known_machines.items()) if key in writers}
+    return replace(record, backups=generations, architectures=architectures)
+
+
+def key_architectures(mesh: Mesh, record: Record) -> dict[str, str]:
+    """Return the known CPU architectures of present and former machines, by their signing key."""
+    found = dict(record.architectures)
+    for node in mesh.nodes.values():
+        # While a token is open, the node's file may already describe the next machine.
+        if node.keys and not (node.enrol and node.keys.sign in found):
+            found[node.keys.sign] = str(node.machine.get("arch", ""))
+    return {key: arch for key, arch in found.items() if arch}
 
 
 def password_ids(record: Record, id_: str) -> tuple[str, ...]:

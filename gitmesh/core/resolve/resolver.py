@@ -45,7 +45,7 @@ from gitmesh.core.model.record import AssignmentRecord, FixedSecret, Record, Res
 from gitmesh.core.model.refusal import Refusal, relocate_refusal, sort_refusals
 from gitmesh.core.resolve import choose as choosing
 from gitmesh.core.resolve.automatic_uses import circular_uses, with_automatic_uses
-from gitmesh.core.resolve.backups import backup_secrets, next_generations
+from gitmesh.core.resolve.backups import backup_secrets, with_generations
 from gitmesh.core.resolve.bindings import (
     Binding,
     ResolvedSecret,
@@ -177,7 +177,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
     versioned = with_copy_ports(mesh, on_todays_nodes, versioned, wanted_ports, all_ports)
     versioned = with_former_copies(mesh, on_todays_nodes, with_replicas(mesh, replicas, versioned), formats)
     versioned = with_former_edges(mesh, on_todays_nodes, versioned)
-    versioned = replace(versioned, backups=next_generations(mesh, record, versioned))
+    versioned = with_generations(mesh, record, versioned, formats)
     versioned = with_final_points(mesh, renamed_record, versioned)
     versioned = with_kept_images(mesh, renamed_record, versioned)
     bindings |= bind_kept_images(mesh, versioned, local)

@@ -183,6 +183,15 @@ def replace_machine(world: World, name: str) -> Path:
     return old
 
 
+@pytest.mark.rule("G8")
+@pytest.mark.parametrize(("release", "kept"), [("0.7.0", {}), ("0.6.0", {"arch": "x86_64"})])
+def test_a_new_machine_does_not_inherit_the_architecture(world: World, release, kept) -> None:
+    world.edit("mesh.yaml", ["gitmesh"], release)
+    world.edit("nodes/athens.yaml", ["machine"], {"arch": "x86_64", "cpus": 2})
+    replace_machine(world, "athens")
+    assert read_yaml(world, "nodes/athens.yaml")["machine"] == {"cpus": 2, **kept}
+
+
 @pytest.mark.rule("G14", "C7")
 def test_wrong_epoch_suggests_correct_command(world: World) -> None:
     given = node(world, "replace", "athens")

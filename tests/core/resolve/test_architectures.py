@@ -3,10 +3,11 @@
 import pytest
 
 from gitmesh.core.model.format_versions import V0_6, V0_7
-from gitmesh.core.model.record import EMPTY
+from gitmesh.core.model.record import EMPTY, to_json
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import Storage
 from gitmesh.core.resolve.architecture_checks import foreign_postgres_servers
+from gitmesh.trust.keys import SigningKey
 from tests.core.commit_sequence import resolve_next
 from tests.core.data.histories import BASE
 from tests.core.resolve.support import APP
@@ -103,6 +104,42 @@ def test_point_has_the_architecture_of_its_generation(first, generation, codes):
     moved = end(started, "done", identity="postgres_sparta")
     request = MOVE_SERVER[NEW_SERVER] + RESTORE.replace("}", f", generation: {generation}}}")
     assert [code for code, _ in refusals(moved, machines(), MOVE_SERVER, {NEW_SERVER: request})] == codes
+
+
+def replaced(arch):
+    """Return the mesh after sparta has become another machine."""
+    files = machines(sparta=arch)
+    key = deploy(EMPTY, files).mesh.nodes["sparta"].keys.sign
+    node = files["nodes/sparta.yaml"].replace(key, SigningKey.generate().public_text)
+    return {**files, "nodes/sparta.yaml": node}
+
+
+def restore_server(generation):
+    return {SERVER: BASE[SERVER] + RESTORE.replace("}", f", generation: {generation}}}")}
+
+
+@pytest.mark.parametrize(
+    ("arch", "generation", "is_refused"),
+    [("aarch64", 1, True), (None, 1, True), ("amd64", 1, False), ("aarch64", 2, False), (None, 2, False)],
+)
+def test_point_keeps_its_architecture_after_its_machine_is_replaced(first, arch, generation, is_refused):
+    mesh = replaced(arch)
+    record = deploy(deploy(first, mesh).record, mesh).record
+    expected = [(Code.RESTORE_REFUSED, "postgres@sparta.data")] if is_refused else []
+    assert refusals(record, mesh, restore_server(generation)) == expected
+
+
+def test_file_may_describe_the_next_machine_while_its_token_is_open(first):
+    waiting = machines(sparta="aarch64")
+    waiting["nodes/sparta.yaml"] += f"enrol: '{SigningKey.generate().public_text}'\n"
+    mesh = replaced("aarch64")
+    record = deploy(deploy(first, waiting).record, mesh).record
+    assert refusals(record, mesh, restore_server(1)) == [(Code.RESTORE_REFUSED, "postgres@sparta.data")]
+
+
+def test_only_the_newest_format_records_architectures(first):
+    assert set(to_json(first, "mesh")["architectures"].values()) == {"x86_64", "aarch64"}
+    assert "architectures" not in to_json(deploy(EMPTY, machines(V0_6)).record, "mesh")
 
 
 @pytest.mark.parametrize(
