@@ -211,8 +211,8 @@ def _providers(checkout: Checkout, service: Assignment) -> set[str]:
 def _provider_values(
     earlier: Checkout, restored: Checkout, service: Assignment, providers: set[str]
 ) -> Iterator[LastingChange]:
-    then, now = earlier.mesh.assignments, restored.mesh.assignments
-    for id_ in sorted(providers.intersection(then, now) - {service.id}):
+    now = restored.mesh.assignments
+    for id_ in sorted(providers.intersection(now) - {service.id}):
         if _serves_differently(earlier, restored, now[id_], service):
             fix = f"gitmesh rollback {id_} --to {(earlier.commit or '')[:SHORT_COMMIT]} --sync"
             text = f"its provider {id_} passes it other values"
@@ -225,5 +225,11 @@ def _serves_differently(earlier: Checkout, now: Checkout, provider: Assignment, 
     paths = tuple(config_paths(now.mesh, provider))
     if not any(each.startswith(paths) for each in edited):
         return False
-    reverted = with_earlier_config(now, earlier, provider)
+    if provider.id in earlier.mesh.assignments:
+        reverted = with_earlier_config(now, earlier, provider)
+    else:
+        try:
+            reverted = version_at(now, provider, earlier.commit or "").restored  # it may have moved since
+        except RefusedError:
+            return False
     return not reverted.resolve()[1] and service_differs(now, reverted, service.id)
