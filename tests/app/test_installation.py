@@ -13,10 +13,11 @@ from msgspec.structs import replace
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes import install
-from gitmesh.app.nodes.install import PROGRAM, VENV, Survey, parse_facts
+from gitmesh.app.nodes.install import VENV, Survey, parse_facts
 from gitmesh.app.nodes.own_wheel import WHEEL
 from gitmesh.app.remote.access import HERE, Route
 from gitmesh.app.remote.shell_steps import ShellStep
+from gitmesh.app.remote.ssh import PROGRAM
 
 pytestmark = pytest.mark.real
 _JOB = """\

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gitmesh.app.nodes.install import PROGRAM
+from gitmesh.app.remote.ssh import PROGRAM
 from tests.host.backup.storage_servers import PASSWORD, USER, WEED, seaweedfs_command
 from tests.lab.lab import Lab
 from tests.lab.network import MESH

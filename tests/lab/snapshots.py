@@ -13,7 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.app.nodes.install import PROGRAM, VENV
+from gitmesh.app.nodes.install import VENV
+from gitmesh.app.remote.ssh import PROGRAM
 from tests.lab.cache import built_once, cache_key
 from tests.lab.lab import Lab
 from tests.lab.quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, in_clone, run_on_laptop

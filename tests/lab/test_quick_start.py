@@ -14,7 +14,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from gitmesh.app.nodes.install import PROGRAM, VENV
+from gitmesh.app.nodes.install import VENV
+from gitmesh.app.remote.ssh import PROGRAM
 from gitmesh.host.pull.image_check import STATE_FILE
 from tests.lab.debian import bare_debian
 from tests.lab.lab import Lab

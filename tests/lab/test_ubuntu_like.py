@@ -14,7 +14,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from gitmesh.app.nodes.install import PROGRAM
+from gitmesh.app.remote.ssh import PROGRAM
 from gitmesh.host.node.firewall import SAVED_RULES
 from gitmesh.host.node.needrestart import EXEMPTION
 from gitmesh.host.node.wireguard import INTERFACE, SERVICE

@@ -15,11 +15,10 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.own_wheel import WHEEL, build_requirements, build_wheel
 from gitmesh.app.remote.access import HERE, Route
 from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
-from gitmesh.app.remote.ssh import run_as_root
+from gitmesh.app.remote.ssh import PROGRAM, run_as_root
 from gitmesh.core.model.format_versions import release_numbers
 from gitmesh.host.node.installation import NODE_FILE
 
-PROGRAM = "/usr/local/bin/gitmesh"
 VENV = "/usr/local/lib/gitmesh"
 """The folder with a virtual environment for each installed build. Before 0.7.0, it was itself the only one.
 

@@ -24,10 +24,11 @@ from gitmesh.app.nodes.dns_challenge import (
     is_private_address,
     rebind_hint,
 )
-from gitmesh.app.nodes.install import PROGRAM, Obstacle, Survey, machine_obstacles
+from gitmesh.app.nodes.install import Obstacle, Survey, machine_obstacles
 from gitmesh.app.nodes.proxy_setup import GUIDE
 from gitmesh.app.nodes.ufw import UFW_IS_ENABLED
 from gitmesh.app.remote.access import HERE, ssh_settings
+from gitmesh.app.remote.ssh import PROGRAM
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.local_git import is_in_sync_with_origin
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY, DEFAULT_PORT, is_on_loopback
@@ -65,7 +66,7 @@ NETWORK_SURVEY = f"""{PRINT_PUBLIC_ADDRESS}
 iptables --wait --list-rules | sed 's/^/ipv4-rule /'
 ip6tables --wait --list-rules | sed 's/^/ipv6-rule /'
 nft --json --terse list ruleset | sed 's/^/nft-ruleset /'; echo
-test ! -e {SAVED_RULES} || echo 'saved-rules there'"""
+! grep -qsxF '*filter' {SAVED_RULES} || echo 'saved-rules there'"""
 _EXTRA_SURVEY = r"""echo "hostname $(uname -n)"
 for each in $(hostname -I); do echo "address $each"; done
 sed -n 's/^ *[0-9]*: [0-9A-F]*:\([0-9A-F]*\) [0-9A-F:]* 0A .*/listens \1/p' /proc/net/tcp /proc/net/tcp6
@@ -403,9 +404,11 @@ def firewall_warnings(survey: Survey) -> Iterator[str]:
     """Yield the fix for each firewall that blocks containers, given the facts of `NETWORK_SURVEY`."""
     listed, ruleset = "\n".join(survey.all("ipv4-rule")), survey.one("nft-ruleset")
     is_saved = bool(survey.one("saved-rules"))
-    for each in (*iptables_blockers(listed, tuple(Traffic), is_saved=is_saved), *nft_blockers(ruleset)):
+    in_iptables = iptables_blockers(listed, tuple(Traffic), doubts=True, is_saved=is_saved)
+    for each in (*in_iptables, *nft_blockers(ruleset, doubts=True)):
         if each.firewall != "ufw":  # setup offers to add its rules
-            yield f"{each.firewall} blocks container traffic; on the machine, run:\n  {each.command}"
+            verb = "blocks" if each.traffic else "may block"
+            yield f"{each.firewall} {verb} container traffic; on the machine, run:\n  {each.command}"
     for command in allow_dns_commands(listed, ruleset, is_saved=is_saved):
         yield f"the firewall may block container DNS; on the machine, run:\n  {command}"
 

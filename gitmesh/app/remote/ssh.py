@@ -33,7 +33,8 @@ _AS_ROOT = '[ "$(id -u)" = 0 ] || set -- {sudo} "$@"; exec "$@"'
 """A script that uses sudo only for other users, because Debian omits sudo if root can log in."""
 _EXTEND_PATH = """sh -c 'PATH=$PATH:/usr/local/bin; exec "$@"' sh"""
 """Since Debian's sudo 1.9.17p2-6, its default PATH lacks the directory of gitmesh."""
-_FIND_GITMESH = 'p=/usr/local/bin/gitmesh; if [ -x $p ]; then shift; set -- $p "$@"; fi; '
+PROGRAM = "/usr/local/bin/gitmesh"
+_FIND_GITMESH = f'p={PROGRAM}; if [ -x $p ]; then shift; set -- $p "$@"; fi; '
 _STARTED = "gitmesh-is-root"
 """A line on standard error that separates the login's messages from the program's.
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_FILE
 from gitmesh.app.nodes.dns_challenge import certificate_step
-from gitmesh.app.nodes.install import PROGRAM, VENV, Survey, installation_steps
+from gitmesh.app.nodes.install import VENV, Survey, installation_steps
 from gitmesh.app.nodes.preflight import (
     GIT_HOME,
     LIST_SSH_KEYS,
@@ -19,6 +19,7 @@ from gitmesh.app.nodes.preflight import (
 )
 from gitmesh.app.remote.access import HERE, Route
 from gitmesh.app.remote.shell_steps import ShellStep
+from gitmesh.app.remote.ssh import PROGRAM
 from gitmesh.app.roles.domain_change import ChangeDomainStep
 from gitmesh.assets import asset
 from gitmesh.core.model.behind_proxy import DEFAULT_PORT, HTTP

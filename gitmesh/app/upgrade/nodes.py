@@ -11,12 +11,12 @@ from msgspec import Struct
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.first_keys import first_root_digest
-from gitmesh.app.nodes.install import PROGRAM, Obstacle, Survey, installation_steps, machine_obstacles
+from gitmesh.app.nodes.install import Obstacle, Survey, installation_steps, machine_obstacles
 from gitmesh.app.nodes.preflight import bare_repo
 from gitmesh.app.nodes.ufw import UFW_LACKS_IPV6_RULE, ufw_ipv6_step
 from gitmesh.app.remote.access import route_in
 from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
-from gitmesh.app.remote.ssh import LoginRejectedError
+from gitmesh.app.remote.ssh import PROGRAM, LoginRejectedError
 from gitmesh.app.remote.waker import START_NEW_PULL
 from gitmesh.app.roles.start_steps import SSH_CONFIG, hook_steps
 from gitmesh.app.status.mesh_status import status_of

@@ -115,12 +115,12 @@ def blocking_rules(*, doubts: bool = False) -> tuple[BlockingRule, ...]:
     needed = tuple(Traffic) if own_table else (Traffic.INBOUND,)
     listed = _stdout_or_empty("iptables", "--wait", "--list-rules")
     found = [
-        *iptables_blockers(listed, needed, uplinks, doubts=doubts, is_saved=SAVED_RULES.exists()),
+        *iptables_blockers(listed, needed, uplinks, doubts=doubts, is_saved=_has_filter_table(SAVED_RULES)),
         *nft_blockers(ruleset, uplinks, doubts=doubts),
     ]
     if Path("/", CONNECT_SCRIPT).exists():
         listed = _stdout_or_empty("ip6tables", "--wait", "--list-rules")
-        is_saved = _SAVED_RULES_IPV6.exists()
+        is_saved = _has_filter_table(_SAVED_RULES_IPV6)
         found += iptables_blockers(listed, needed, doubts=doubts, ipv6=True, is_saved=is_saved)
         found += nft_blockers(ruleset, doubts=doubts, families=("ip6",))
     return tuple(found)
@@ -136,7 +136,7 @@ def allow_dns_command() -> str:
         return "sudo podman network reload --all"
     for where, _ in _nft_dropping_chains(_stdout_or_empty("nft", "-j", "list", "ruleset"), "input"):
         return _nft_allow_dns(where)
-    return _insert_command(_DNS_RULES, is_saved=SAVED_RULES.exists())
+    return _insert_command(_DNS_RULES, is_saved=_has_filter_table(SAVED_RULES))
 
 
 def allow_dns_commands(listed: str, ruleset: str, *, is_saved: bool) -> Iterator[str]:
@@ -146,12 +146,29 @@ def allow_dns_commands(listed: str, ruleset: str, *, is_saved: bool) -> Iterator
     """
     lines, closed = _iptables_reachable(listed)
     drops = "INPUT" in closed or ("-P INPUT DROP" in lines and "-N ufw-user-input" not in lines)
-    if drops and not re.search(r"--dport 53 |INPUT -i podman", "\n".join(lines)):
+    if drops and not _may_accept_dns(lines):
         yield _insert_command(_DNS_RULES, is_saved=is_saved)
     for where, rules in _nft_dropping_chains(ruleset, "input"):
         own = json.dumps([each for each in rules if each["chain"] == where[2]])
         if not re.search(r'"right": (53}|"podman)', own):
             yield _nft_allow_dns(where)
+
+
+def _may_accept_dns(lines: Sequence[str]) -> bool:
+    """Return whether INPUT leads to a rule for DNS. Oracle Cloud has one only for outbound queries."""
+    chains: dict[str, list[str]] = {}
+    for line in lines:
+        rule = re.fullmatch(r"-A (\S+).* -[jg] (\S+).*", line)
+        if rule and (rule[2] != _ACCEPT or re.search(r"--dport 53 |INPUT (-i podman|-j)", line)):
+            chains.setdefault(rule[1], []).append(rule[2])
+    return _can_reach_accept(chains, "INPUT")
+
+
+def _has_filter_table(saved_rules: Path) -> bool:
+    """Return whether the file has the section to which a fix adds its rules."""
+    with suppress(OSError):
+        return b"*filter" in saved_rules.read_bytes().splitlines()
+    return False
 
 
 def _nft_allow_dns(where: Sequence[str]) -> str:

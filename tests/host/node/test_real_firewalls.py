@@ -111,6 +111,28 @@ def test_fix_for_oracle_cloud_survives_a_reboot(
     assert not blocking_rules(doubts=True) and not fixes_of_start(node)
 
 
+@pytest.mark.parametrize("matches", [("-i wg0", "-o wg0"), ("-s 10.8.0.0/24",)])
+def test_rules_for_a_vpn_do_not_hide_the_final_reject(node: Node, matches: tuple[str, ...]) -> None:
+    node("".join(f"iptables -A FORWARD {each} -j ACCEPT\n" for each in matches))
+    node("iptables -A FORWARD -j REJECT")
+    assert not connections(node) >= OPEN
+    node("\n".join(fixes_of_start(node)))
+    assert connections(node) >= OPEN
+
+
+def test_chains_that_accept_everything_first_need_no_fix(node: Node) -> None:
+    node("for c in INPUT FORWARD; do iptables -A $c -j ACCEPT; iptables -A $c -j REJECT; done")
+    assert not fixes_of_start(node)
+
+
+@pytest.mark.parametrize("fixes_of", [fixes_of_start, fixes_of_doctor])
+def test_fix_does_not_rely_on_an_empty_file(node: Node, tmp_path: Path, fixes_of) -> None:
+    (tmp_path / "rules.v4").touch()
+    node("iptables -A INPUT -j REJECT; iptables -A FORWARD -j REJECT")
+    fixes = fixes_of(node)
+    assert fixes and not any("rules.v4" in each for each in fixes)
+
+
 @pytest.mark.parametrize("fixes_of", [fixes_of_start, fixes_of_doctor])
 def test_fix_for_nftables_opens_only_container_traffic_and_survives_a_reboot(
     node: Node, tmp_path: Path, fixes_of: Callable[[Node], list[str]]
