@@ -67,7 +67,7 @@ class Leak:
 # --- Allowed locations ---
 
 _SECRET_FILE = re.compile(r"/run/gitmesh/secrets/[^/]+@[^/]+/")
-_KEY_FILE = re.compile(rb"(?:(?:ed25519|x25519)-private|gitmesh-enrol-1:[a-z0-9-]+):[A-Za-z0-9+/=]{44}\n?")
+_KEY_FILE = re.compile(rb"(?:(?:ed25519|x25519)-private|gitmesh-enrol-[12]:[a-z0-9-]+):[A-Za-z0-9+/=]{44}\n?")
 
 
 def allowed_reason(path: str, mode: int, blob: bytes) -> str | None:
@@ -235,7 +235,7 @@ def _object_leaks(folder: Path, repo: Path, seen: list[str]) -> list[Leak]:
 REVEALING_COMMANDS = frozenset({"reveal"})
 TOKEN_COMMANDS = (["node", "add"], ["node", "replace"])
 """The commands that print a one-time token on its own line, or as a JSON value."""
-_TOKEN = re.compile(r'^gitmesh-enrol-1:\S+$|"token": "gitmesh-enrol-1:[^"]+"', re.MULTILINE)
+_TOKEN = re.compile(r'^gitmesh-enrol-[12]:\S+$|"token": "gitmesh-enrol-[12]:[^"]+"', re.MULTILINE)
 SUBPROCESS_EXEMPTIONS = {
     "tests/repo/git/test_transport.py::test_credentials_are_not_told": "a remote's URL with a password in it",
 }

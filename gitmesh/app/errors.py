@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 
 _PRIVATE_KEY = (
-    r"(?s)AGE-SECRET-KEY-1\w{20,}|(?:ed|x)25519-private:[\w+/=]+|gitmesh-enrol-1:[\w-]+:[\w+/=]+"
+    r"(?s)AGE-SECRET-KEY-1\w{20,}|(?:ed|x)25519-private:[\w+/=]+|gitmesh-enrol-[12]:[\w-]+:[\w+/=]+"
     r"|-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\Z)"
 )
 

@@ -23,6 +23,7 @@ from gitmesh.core.model.transfer import TransferProgress
 from gitmesh.trust.envelope import DocumentKind
 from gitmesh.trust.fields import (
     AgeRecipient,
+    Architecture,
     AssignmentId,
     Commit,
     Confirmed,
@@ -547,6 +548,7 @@ class Enrol(Struct, frozen=True):
     """An enrolment request: a node's public keys, signed by its new key and its token's key.
 
     `git` is set if the node reaches git over SSH, and `wireguard` if it joins the mesh's network.
+    `arch` is the output of `uname -m`, if the token asks for it.
     """
 
     KIND: ClassVar[DocumentKind] = DocumentKind.ENROL
@@ -559,6 +561,7 @@ class Enrol(Struct, frozen=True):
     git: GitKey | None = None
     wireguard: WireGuardKey | None = None
     forge: Mapping[Name, GitKey] | None = None
+    arch: Architecture | None = None
 
 
 # --- refs and paths ------------------------------------------------------------------------------------

@@ -27,6 +27,7 @@ FILE = "enrol.json"
 LIMIT = 16 << 10
 """The maximum size of an enrolment request in bytes."""
 _TOKEN_PREFIX = "gitmesh-enrol-1"  # noqa: S105 - a public prefix
+_TOKEN_PREFIX_0_7 = "gitmesh-enrol-2"  # noqa: S105 - a public prefix
 _MAX_TOKEN_CHARS = 256
 """Enough for the prefix, a 63-character node name and a base64 key."""
 _CONSONANTS, _VOWELS = "bdfghjklmnprstvz", "aiou"
@@ -39,10 +40,12 @@ class Token(Struct, frozen=True):
 
     node: str
     key: SigningKey
+    asks_arch: bool = False
+    """Whether the enrolment must state the machine's architecture. Releases before 0.7.0 reject that key."""
 
     @classmethod
-    def generate(cls, node: str) -> Self:
-        return cls(node, SigningKey.generate())
+    def generate(cls, node: str, *, asks_arch: bool = False) -> Self:
+        return cls(node, SigningKey.generate(), asks_arch)
 
     @classmethod
     def parse(cls, given: Secret) -> Self:
@@ -53,24 +56,31 @@ class Token(Struct, frozen=True):
         except (ValueError, NotCanonicalError):
             start, node, seed = "", "", b""
         if (
-            start != _TOKEN_PREFIX
+            start not in (_TOKEN_PREFIX, _TOKEN_PREFIX_0_7)
             or len(seed) != KEY_BYTES
             or not re.fullmatch(r"[a-z0-9-]{1,63}", node, re.ASCII)
         ):
             raise InvalidKeyError(
-                f"not an enrolment token: expected `{_TOKEN_PREFIX}:NODE:` followed by base64"
+                "not an enrolment token: expected `gitmesh-enrol-N:NODE:` followed by base64"
             )
-        return cls(node, SigningKey(seed))
+        return cls(node, SigningKey(seed), asks_arch=start == _TOKEN_PREFIX_0_7)
 
     @property
     def text(self) -> Secret:
         """Return the token's text form, to be copied to the machine."""
         seed = self.key.to_file().decode("ascii").strip().partition(":")[2]
-        return Secret(f"{_TOKEN_PREFIX}:{self.node}:{seed}")
+        return Secret(f"{_TOKEN_PREFIX_0_7 if self.asks_arch else _TOKEN_PREFIX}:{self.node}:{seed}")
 
 
 def make_enrolment(
-    mesh: str, node: str, keys: Keys, *, sign: SigningKey, known: SigningKey, issued: int
+    mesh: str,
+    node: str,
+    keys: Keys,
+    *,
+    sign: SigningKey,
+    known: SigningKey,
+    issued: int,
+    arch: str | None = None,
 ) -> bytes:
     """Return an enrolment request for `keys`, signed by the new key `sign` and by `known`.
 
@@ -86,6 +96,7 @@ def make_enrolment(
         git=keys.git,
         wireguard=keys.wireguard,
         forge=keys.forge,
+        arch=arch,
     )
     return sign_document(document, [sign, known])
 
@@ -117,6 +128,11 @@ def open_enrolment(blob: bytes, mesh: str, node: str, known: str, epoch: int) ->
         wireguard=document.wireguard,
         forge=document.forge,
     )
+
+
+def enrolled_architecture(blob: bytes) -> str | None:
+    """Return the architecture in a request that `open_enrolment` has accepted, if it states one."""
+    return unverified_document(Enrol, blob, LIMIT).arch
 
 
 def enrolment_to_line(blob: bytes) -> str:

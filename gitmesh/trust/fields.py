@@ -110,6 +110,7 @@ AgeRecipient = Annotated[str, Matches(r"age1[a-z0-9]{10,4000}", "an age recipien
 RevealKey = Annotated[str, Matches(r"(age1|ssh-)[A-Za-z0-9+/=@. -]{10,4000}", "a person's public key")]
 Release = Annotated[str, Matches(r"[0-9]{1,6}(\.[0-9]{1,6}){0,3}", "a version such as 1.2.0")]
 Word = Annotated[str, Matches(r"[A-Za-z0-9][A-Za-z0-9_.+-]{0,63}", "a word")]
+Architecture = Annotated[str, Matches(r"[a-z0-9_]{1,32}", "a CPU architecture")]
 Slot = Annotated[str, Matches(r"[ab]", "a slot, a or b")]
 Shard = Annotated[str, Matches(r"0|[1-9][0-9]{0,5}", "a shard's number")]
 FilePath = Annotated[str, Matches(r"[a-z0-9_][a-z0-9_./-]{0,199}", "a path")]

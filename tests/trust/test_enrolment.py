@@ -111,7 +111,7 @@ def test_token_round_trips_as_text() -> None:
 @pytest.mark.rule("C10")
 @pytest.mark.parametrize(
     "text",
-    [b"", b"GMCANARY", b"gitmesh-enrol-1:athens:GMCANARY", b"gitmesh-enrol-2:athens:" + b"A" * 43 + b"=",
+    [b"", b"GMCANARY", b"gitmesh-enrol-1:athens:GMCANARY", b"gitmesh-enrol-3:athens:" + b"A" * 43 + b"=",
      b"gitmesh-enrol-1:../x:" + b"A" * 43 + b"=", b"\xff", b"a:b:c:d"],
 )  # fmt: skip
 def test_invalid_token_is_rejected_without_echo(text: bytes) -> None:

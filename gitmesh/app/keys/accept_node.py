@@ -5,26 +5,25 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from gitmesh.app.edits.save_edits import edit_errors, write_changes
+from gitmesh.app.edits.save_edits import write_changes
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_command
-from gitmesh.app.log import warn
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import mailbox_url
 from gitmesh.app.workspace.origin import operator_access, scratch_repo
-from gitmesh.core.model.format_versions import V0_7, is_strict
 from gitmesh.core.model.mesh import Keys, Node
 from gitmesh.repo.git.objects import MalformedCommitError, read_file
 from gitmesh.repo.git.transport import ResourceLimits, fetch
-from gitmesh.repo.yaml.edit import drop
-from gitmesh.trust.enrolment import FILE, LIMIT, next_epoch, open_enrolment
+from gitmesh.trust.enrolment import FILE, LIMIT, enrolled_architecture, next_epoch, open_enrolment
 from gitmesh.trust.errors import VerificationError, VerificationReason
 
 
-def verify_enrolment(checkout: Checkout, name: str, read_enrolment: Callable[[], bytes]) -> Keys:
-    """Return the public keys in an enrolment document. Raise RefusedError if it fails verification."""
+def verify_enrolment(
+    checkout: Checkout, name: str, read_enrolment: Callable[[], bytes]
+) -> tuple[Keys, str | None]:
+    """Return an enrolment's public keys and any architecture. Raise RefusedError if it fails verification."""
     node = require_node(checkout.mesh, name)
     signer = _expected_signer(node)
     blob = read_enrolment()
@@ -39,19 +38,13 @@ def verify_enrolment(checkout: Checkout, name: str, read_enrolment: Callable[[],
             f"{message}\n  enrol again on the node with the same token", f"sudo {again}"
         ) from None
     check_keys_are_new(node, keys)
-    return keys
+    return keys, enrolled_architecture(blob)
 
 
-def accept_keys(checkout: Checkout, name: str, keys: Keys) -> NodeFile:
+def accept_keys(checkout: Checkout, name: str, keys: Keys, arch: str | None) -> NodeFile:
     """Write verified keys to the node's file. The caller must compare their fingerprint first."""
-    node = checkout.mesh.nodes[name]
-    file = NodeFile(name, checkout.files[f"nodes/{name}.yaml"]).with_keys(keys, node)
-    is_new_machine = node.keys is not None and node.enrol is not None
-    if is_new_machine and "arch" in node.machine and is_strict(checkout.mesh.gitmesh, V0_7):
-        # An enrolment does not state the architecture, and a wrong one would defeat the checks on restores.
-        with edit_errors(file.path):
-            file = NodeFile(name, drop(file.blob, ["machine", "arch"]))
-        warn(f"note: set `machine.arch` in {file.path} to the output of `uname -m` on the new machine")
+    file = NodeFile(name, checkout.files[f"nodes/{name}.yaml"]).with_keys(keys, checkout.mesh.nodes[name])
+    file = file.with_architecture(arch)
     file.check(checkout)
     write_changes(checkout, {file.path: file.blob})
     return file

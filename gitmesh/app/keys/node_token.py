@@ -15,6 +15,7 @@ from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.declare.declarations import build_remotes_spec
+from gitmesh.core.model.format_versions import V0_7, is_strict
 from gitmesh.core.model.ids import NAME
 from gitmesh.core.model.mesh import Json, Keys, Node
 from gitmesh.repo.yaml.edit import drop, put
@@ -54,6 +55,11 @@ class NodeFile(Struct, frozen=True):
         entries |= {name: key for name, key in more.items() if key is not None}
         outdated = ("state", "successor") if node.state == "revoked" else ()
         return self.put({"keys": entries}).drop("enrol", *outdated)
+
+    def with_architecture(self, arch: str | None) -> NodeFile:
+        """Return a copy with `machine.arch`, unless `arch` is unknown. Raises CommandError."""
+        with edit_errors(self.path):
+            return NodeFile(self.name, put(self.blob, ["machine", "arch"], arch)) if arch else self
 
     def check(self, checkout: Checkout) -> Checkout:
         """Return `checkout` with this file applied. Raise RefusedError if the file is invalid."""
@@ -107,7 +113,7 @@ def issue_token(checkout: Checkout, file: NodeFile, token_file: Path | None) -> 
     The token is also saved to `token_file`, if given. Raises CommandError, RefusedError and OSError.
     """
     sha256 = first_root_digest(checkout.folder)
-    token = Token.generate(file.name)
+    token = Token.generate(file.name, asks_arch=is_strict(checkout.mesh.gitmesh, V0_7))
     file = file.put({"enrol": token.key.public_text})
     after = file.check(checkout)
     if token_file is not None:

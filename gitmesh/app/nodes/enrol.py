@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import platform
 import re
 import time
 from collections.abc import Collection
@@ -128,7 +129,10 @@ def enrol_with_token(
     if wireguard:
         keys = replace(keys, wireguard=_wireguard_key(request.root))
     sign = read_installation(request.root).sign()
-    document = make_enrolment(mesh, request.node, keys, sign=sign, known=token.key, issued=int(time.time()))
+    arch = platform.machine() if token.asks_arch else None
+    document = make_enrolment(
+        mesh, request.node, keys, sign=sign, known=token.key, issued=int(time.time()), arch=arch
+    )
     return SignedEnrolment(request.node, epoch, fingerprint(mesh, request.node, keys), document)
 
 

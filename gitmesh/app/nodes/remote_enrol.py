@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from gitmesh.app.edits.save_edits import edit_errors, write_changes
+from gitmesh.app.edits.save_edits import write_changes
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_command
@@ -30,7 +30,6 @@ from gitmesh.core.model.remotes import KeyRole
 from gitmesh.core.resolve.architecture_checks import foreign_postgres_servers
 from gitmesh.host.node.installation import SSH_FILES
 from gitmesh.host.node.interfaces import PRINT_INTERFACES, stable_addresses
-from gitmesh.repo.yaml.edit import put
 from gitmesh.trust.enrolment import Token, enrolment_from_line, fingerprint, next_epoch, open_enrolment
 from gitmesh.trust.errors import VerificationError
 
@@ -72,15 +71,13 @@ def enrol_on(checkout: Checkout, file: NodeFile, host: str, on_step: StepCallbac
     node = after.mesh.nodes[file.name]
     check_keys_are_new(node, keys)
     file = file.with_keys(keys, node)
-    if arch := _detect_architecture(host):
-        for id_ in foreign_postgres_servers(after.mesh, node, arch):
-            warn(
-                f"warning: the PostgreSQL files of {id_} cannot be restored safely on {arch} "
-                "(see `gitmesh help move-service`)"
-            )
-        with edit_errors(file.path):
-            file = NodeFile(file.name, put(file.blob, ["machine", "arch"], arch))
-    file = with_network_settings(after, file, host)
+    arch = _detect_architecture(host)
+    for id_ in foreign_postgres_servers(after.mesh, node, arch):
+        warn(
+            f"warning: the PostgreSQL files of {id_} cannot be restored safely on {arch} "
+            "(see `gitmesh help move-service`)"
+        )
+    file = with_network_settings(after, file.with_architecture(arch), host)
     enrolled = file.check(checkout).mesh.nodes[file.name].keys
     write_changes(checkout, {file.path: file.blob})
     if host != HERE and enrolled is not None:

@@ -390,7 +390,7 @@ def _plan(
     )
     if is_intact:
         _check_takeover(plan, checkout)
-    plan = skip_foreign_files(mesh, _with_chosen_databases(plan, options.choice), machine)
+    plan = skip_foreign_files(checkout, _with_chosen_databases(plan, options.choice), machine)
     checkout = with_architecture(checkout, plan.node, machine)
     plan = replace(plan, services=feasible_services(checkout, plan))
     return replace(plan, old_copies=old_copy_notes(checkout, plan))

@@ -20,9 +20,9 @@ from gitmesh.app.recover.commits import with_roles_moved
 from gitmesh.app.recover.journal import RecoveryPlan
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.ids import module_of, node_of
-from gitmesh.core.model.mesh import Mesh, has_other_architecture
+from gitmesh.core.model.mesh import has_other_architecture, image_architecture
 from gitmesh.core.model.refusal import Refusal
-from gitmesh.core.resolve.architecture_checks import REINDEX, postgres_directories
+from gitmesh.core.resolve.architecture_checks import point_architecture, postgres_directories
 from gitmesh.repo.yaml.edit import put
 
 
@@ -34,24 +34,25 @@ def feasible_services(checkout: Checkout, plan: RecoveryPlan) -> tuple[LostServi
     return without_refused(as_deployed(after), plan.services)
 
 
-def skip_foreign_files(mesh: Mesh, plan: RecoveryPlan, machine: str) -> RecoveryPlan:
+def skip_foreign_files(checkout: Checkout, plan: RecoveryPlan, machine: str) -> RecoveryPlan:
     """Return the plan without restores of PostgreSQL's files that do not fit the architecture `machine`.
 
-    The resolver cannot tell, because the recovery replaces the node's keys and architecture.
+    The resolver cannot tell in advance, because the new machine has no keys yet.
     """
-    problem = (
-        f"its PostgreSQL files can give wrong query results on {machine}; use a machine of the old "
-        f"architecture, or restore it later and {REINDEX}"
-    )
+    mesh, record = checkout.mesh, checkout.record
 
     def as_checked(service: LostService) -> LostService:
-        is_foreign = (
-            service.is_restored
-            and node_of(service.target) == plan.node
-            and has_other_architecture(mesh.nodes[node_of(service.id)], machine)
-            and postgres_directories(mesh.modules[module_of(service.id)]).intersection(service.parts)
+        if not (machine and service.point and service.is_restored and node_of(service.target) == plan.node):
+            return service
+        files = postgres_directories(mesh.modules[module_of(service.id)]).intersection(service.parts)
+        arch = point_architecture(mesh, record, record.of(service.id).as_, service.point.generation)
+        if not (files and arch) or image_architecture(arch) == image_architecture(machine):
+            return service
+        problem = (
+            f"its PostgreSQL files can give wrong query results on {machine}; use a machine that is {arch}, "
+            "or see `gitmesh help move-service move-between-x86-64-and-arm64`"
         )
-        return replace(service, refused=problem) if is_foreign else service
+        return replace(service, refused=problem)
 
     if_arrived = {id_: each and as_checked(each) for id_, each in plan.if_arrived.items()}
     return replace(plan, services=tuple(map(as_checked, plan.services)), if_arrived=if_arrived)

@@ -317,11 +317,11 @@ def accept(
             else _read_enrolment_file(document)
         )
 
-    keys = verify_enrolment(checkout, name, read_enrolment)
+    keys, arch = verify_enrolment(checkout, name, read_enrolment)
     shown = fingerprint_of(checkout.mesh.id, name, keys)
     click.echo(f"the enrolment of {name} has this fingerprint:\n  {shown}")
     _confirm_fingerprint(name, shown, fingerprint, can_prompt=document != Path("-"))
-    file = accept_keys(checkout, name, keys)
+    file = accept_keys(checkout, name, keys, arch)
     click.echo(f"wrote {file.path}: node keys, epoch {keys.epoch}")
     _add_watcher(checkout, name)
     if checkout.mesh.forge and checkout.mesh.forge.host_keys:

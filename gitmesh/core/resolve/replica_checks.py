@@ -14,6 +14,7 @@ from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Mesh, Module, ProviderKind, Provision
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace, drop_fix
 from gitmesh.core.resolve.alert_checks import watcher_obstacles
+from gitmesh.core.resolve.architecture_checks import provides_postgres
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.lead_only import check_lead_only
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
@@ -132,14 +133,8 @@ def _role_obstacles(module: Module, lead: Assignment) -> Iterator[ReplicaObstacl
     for name, provision in module.provides.items():
         if not _is_edge_provision(provision):
             cause = f"the consumers of `{name}` would reach only the lead"
-            fix = _USE_HOSTED if _is_postgres(module) else f"provide `{name}` from another module"
+            fix = _USE_HOSTED if provides_postgres(module) else f"provide `{name}` from another module"
             yield ReplicaObstacle(provision.at, cause, fix)
-
-
-def _is_postgres(module: Module) -> bool:
-    return any(
-        each.provisioner and each.provisioner.adapter == "postgres" for each in module.provides.values()
-    )
 
 
 def _storage_obstacles(module: Module, bindings: list[Binding]) -> Iterator[ReplicaObstacle]:
@@ -149,7 +144,7 @@ def _storage_obstacles(module: Module, bindings: list[Binding]) -> Iterator[Repl
         if each.contract == "directory" and not is_edge(module):
             cause = f"each node would have different data in the directory `{each.name}`"
             fix = f"replace `{each.name}` with a database or bucket, or with a volume if it is a cache"
-            yield ReplicaObstacle(each.at, cause, _USE_HOSTED if _is_postgres(module) else fix)
+            yield ReplicaObstacle(each.at, cause, _USE_HOSTED if provides_postgres(module) else fix)
         elif each.contract == "access" and each.asks.get("allow") != "read":
             cause = f"each node would have different data in the host path `{each.name}`"
             yield ReplicaObstacle(each.at, cause, f"set `allow: read` for `{each.name}`")

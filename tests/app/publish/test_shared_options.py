@@ -107,7 +107,7 @@ def test_a_dry_run_changes_nothing_in_a_mesh_with_a_past(attempt: Attempt):
     location = Mock(kind="github", url="https://forge.invalid/acme/mesh")
     attempt.patch("gitmesh.app.workspace.mesh_forge.reviewed_forge", lambda _: location)
     attempt.patch("gitmesh.app.ci.status_token.ApiClient.request", request := Mock())
-    attempt.patch("gitmesh.cli.commands.node.verify_enrolment", lambda *_: keys)
+    attempt.patch("gitmesh.cli.commands.node.verify_enrolment", lambda *_: (keys, None))
     attempt.patch("gitmesh.cli.commands.node.fingerprint_of", lambda *_: "same")
     attempt.patch("gitmesh.cli.commands.node.update_node_keys", None)
     check_dry_runs(attempt, PLANNED_WITH_A_PAST)

@@ -4,6 +4,7 @@ from collections import defaultdict
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh import __version__
 from gitmesh.app.edits.assignment_edits import set_assignment_value
@@ -100,9 +101,18 @@ def test_planned_removal_is_refused_but_a_lost_node_only_warns(world, main, look
 
 
 @pytest.mark.rule("G8")
-@pytest.mark.parametrize(("machine", "skipped"), [("x86_64", ["postgres@sparta"]), ("aarch64", []), ("", [])])
-def test_recovery_skips_only_postgresql_files_of_another_architecture(main, monkeypatch, machine, skipped):
-    restore = {"target": "any@delphi", "point": Point(generation=1, time=1, id="a"), "parts": ("data",)}
+@pytest.mark.parametrize(
+    ("machine", "generation", "is_skipped"),
+    [("x86_64", 2, True), ("aarch64", 2, False), ("", 2, False), ("x86_64", 1, False), ("aarch64", 1, True)],
+)
+def test_recovery_skips_only_postgresql_files_of_another_architecture(
+    main, monkeypatch, machine, generation, is_skipped
+):
+    keys = ("former", main.mesh.nodes["sparta"].keys.sign)
+    backups = dict.fromkeys(("postgres_sparta", "shop_athens"), keys)
+    main = replace(main, record=replace(main.record, backups=backups, architectures={"former": "x86_64"}))
+    point = Point(generation=generation, time=1, id="a")
+    restore = {"target": "any@delphi", "point": point, "parts": ("data",)}
     services = [LostService(id=each, **restore) for each in ("postgres@sparta", "shop@athens")]
     monkeypatch.setattr(planning, "plan_lost_services", lambda *_, **__: services)
     feasible = Mock(side_effect=lambda _, plan: plan.services)
@@ -114,7 +124,7 @@ def test_recovery_skips_only_postgresql_files_of_another_architecture(main, monk
         url="rest:https://backup.invalid", host="root@new.invalid", address="10.0.0.9", **fields
     )
     plan = planning._plan(options, main, None, 0, ("new.invalid", "22"), machine=machine)
-    assert [each.id for each in plan.services if each.refused] == skipped
+    assert [each.id for each in plan.services if each.refused] == ["postgres@sparta"] * is_skipped
     assert feasible.call_args.args[0].mesh.nodes["delphi"].machine["arch"] == (machine or "x86_64")
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import platform
 import re
 import shlex
 import shutil
@@ -184,12 +185,12 @@ def replace_machine(world: World, name: str) -> Path:
 
 
 @pytest.mark.rule("G8")
-@pytest.mark.parametrize(("release", "kept"), [("0.7.0", {}), ("0.6.0", {"arch": "x86_64"})])
-def test_a_new_machine_does_not_inherit_the_architecture(world: World, release, kept) -> None:
+@pytest.mark.parametrize(("release", "arch"), [("0.7.0", platform.machine()), ("0.6.0", "riscv64")])
+def test_enrolment_states_the_new_machines_architecture(world: World, release, arch) -> None:
     world.edit("mesh.yaml", ["gitmesh"], release)
-    world.edit("nodes/athens.yaml", ["machine"], {"arch": "x86_64", "cpus": 2})
+    world.edit("nodes/athens.yaml", ["machine"], {"arch": "riscv64", "cpus": 2})
     replace_machine(world, "athens")
-    assert read_yaml(world, "nodes/athens.yaml")["machine"] == {"cpus": 2, **kept}
+    assert read_yaml(world, "nodes/athens.yaml")["machine"] == {"cpus": 2, "arch": arch}
 
 
 @pytest.mark.rule("G14", "C7")

@@ -238,6 +238,7 @@ def test_private_key_passed_as_path_is_not_echoed(world: World) -> None:
         f"ed25519-private:a//{body}=",
         pem,
         f"gitmesh-enrol-1:a:{body}",
+        f"gitmesh-enrol-2:a:{body}",
     ):
         for words in (
             ("vault", "recover", "--root", world.root("delphi"), "--key", secret),

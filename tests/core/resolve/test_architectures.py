@@ -120,7 +120,7 @@ def restore_server(generation):
 
 @pytest.mark.parametrize(
     ("arch", "generation", "is_refused"),
-    [("aarch64", 1, True), (None, 1, True), ("amd64", 1, False), ("aarch64", 2, False), (None, 2, False)],
+    [("aarch64", 1, True), (None, 1, False), ("amd64", 1, False), ("aarch64", 2, False), (None, 2, False)],
 )
 def test_point_keeps_its_architecture_after_its_machine_is_replaced(first, arch, generation, is_refused):
     mesh = replaced(arch)
@@ -154,7 +154,17 @@ def test_server_inside_an_application_is_recognised_by_its_image_or_folder(name,
     assert refusals(deploy(EMPTY, mesh).record, mesh, MOVE) == [(Code.MOVE_UNSAID, "app@delphi.data")]
 
 
-@pytest.mark.parametrize(("machine", "found"), [("aarch64", ["postgres@sparta"]), ("amd64", [])])
-def test_replacing_a_machine_names_the_servers_with_foreign_files(first, machine, found):
-    mesh = deploy(first, machines()).mesh
-    assert foreign_postgres_servers(mesh, mesh.nodes["sparta"], machine) == found
+@pytest.mark.parametrize(("machine", "found"), [("aarch64", ["app@athens"]), ("amd64", []), ("", [])])
+def test_replacing_a_machine_names_only_servers_inside_applications(machine, found):
+    path = "modules/app/module.yaml"
+    image = f"docker.io/library/postgres:14@sha256:{'0' * 64}"
+    server = f"containers:\n  db: {{image: '{image}', mounts: {{/db: data}}}}\n"
+    files = {**machines(athens="x86_64"), path: BASE[path].replace("containers:\n", server)}
+    mesh = deploy(EMPTY, files).mesh
+    assert foreign_postgres_servers(mesh, mesh.nodes["athens"], machine) == found
+    assert not foreign_postgres_servers(mesh, mesh.nodes["sparta"], machine)
+
+
+def test_upgraded_mesh_records_architectures_once_its_format_is_deployed():
+    named = deploy(deploy(EMPTY, machines(V0_6)).record, machines()).record
+    assert not named.architectures and deploy(named, machines()).record.architectures
