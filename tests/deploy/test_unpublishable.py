@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.core.declare import declarations
+from gitmesh.core.declare import assignment_spec
 from gitmesh.core.model.refusal import Code
-from gitmesh.core.resolve import resolver
+from gitmesh.core.resolve import bind_requirements
 from gitmesh.host.node.outbox import mailbox_ref
 from gitmesh.host.pull.reporting import node_documents
 from gitmesh.repo.load import commit
@@ -28,8 +28,8 @@ DECOMPOSED, POISON = "Zu\u0308rich", "poison"
 STAGES = {
     "one file": (commit, "read_assignment", lambda *given: POISON in repr(given)),
     "all files": (commit, "derive_previews", lambda assignments, *_: POISON in repr(list(assignments))),
-    "resolve": (resolver, "assign_seats", lambda mesh: POISON in repr(mesh.assignments)),
-    "declare": (declarations, "AssignmentSpec", lambda **given: POISON in repr(given)),
+    "resolve": (bind_requirements, "assign_seats", lambda mesh: POISON in repr(mesh.assignments)),
+    "declare": (assignment_spec, "AssignmentSpec", lambda **given: POISON in repr(given)),
 }
 
 

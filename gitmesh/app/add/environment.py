@@ -10,9 +10,9 @@ from gitmesh.core.model.container_settings import settings_of
 from gitmesh.core.model.hosted import is_hosted_by
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Mesh, ProviderKind, Requirement
 from gitmesh.core.model.route import sign_in_requirement
+from gitmesh.core.resolve.bind_requirements import used_requirements
 from gitmesh.core.resolve.candidates import candidates_of
 from gitmesh.core.resolve.choose import MESH_WIDE_CONTRACTS
-from gitmesh.core.resolve.resolver import used_requirements
 
 
 def share_mesh_wide_providers(draft: AssignmentDraft, id_: str) -> list[str]:

@@ -10,9 +10,10 @@ from gitmesh.app.errors import DeclinedError
 from gitmesh.core.model.hosted import NOT_BACKED_UP, is_hosted_by
 from gitmesh.core.model.mesh import ProviderKind
 from gitmesh.core.model.refusal import Code
+from gitmesh.core.resolve.bind_requirements import used_requirements
 from gitmesh.core.resolve.candidates import candidates_of
 from gitmesh.core.resolve.choose import ONLY_ONE, OWN_NODE
-from gitmesh.core.resolve.resolver import Resolution, used_requirements
+from gitmesh.core.resolve.resolver import Resolution
 
 
 def settle_hosted_servers(

@@ -18,8 +18,9 @@ from gitmesh.core.model.schedule import in_zone
 from gitmesh.core.model.transfer import Participant
 from gitmesh.core.model.wal import LogSpec
 from gitmesh.core.resolve import backups
+from gitmesh.core.resolve.bind_requirements import used_requirements
 from gitmesh.core.resolve.final_points import final_data
-from gitmesh.core.resolve.resolver import Resolution, used_requirements
+from gitmesh.core.resolve.resolver import Resolution
 
 
 def build_backup_specs(resolution: Resolution, specs: Mapping[str, AssignmentSpec]) -> dict[str, BackupSpec]:

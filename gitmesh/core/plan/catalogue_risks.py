@@ -9,7 +9,7 @@ from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.vendored import catalogue_of
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.plan.risks import PlanRisk, RiskKind
-from gitmesh.core.resolve.resolver import used_requirements
+from gitmesh.core.resolve.bind_requirements import used_requirements
 
 
 def catalogue_risks(old: Mesh, new: Mesh) -> Iterator[PlanRisk]:

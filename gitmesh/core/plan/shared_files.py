@@ -15,7 +15,8 @@ from gitmesh.core.model.mesh import PRODUCTION, Assignment, Mesh, ProviderKind, 
 from gitmesh.core.model.refusal import At
 from gitmesh.core.model.schedule import in_zone
 from gitmesh.core.plan.compare import differing_keys
-from gitmesh.core.resolve.resolver import Resolution, used_requirements
+from gitmesh.core.resolve.bind_requirements import used_requirements
+from gitmesh.core.resolve.resolver import Resolution
 
 
 class AffectedAssignment(Struct, frozen=True):

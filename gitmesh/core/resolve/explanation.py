@@ -11,11 +11,12 @@ from gitmesh.core.model.declaration import AnswerHole, Hole, SecretHole, TextWit
 from gitmesh.core.model.mesh import Assignment, Json, ProviderKind, Requirement
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.automatic_uses import why_unused
+from gitmesh.core.resolve.bind_requirements import used_requirements
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.candidates import all_offers, candidates_among
 from gitmesh.core.resolve.choose import OWN_NODE, PINNED, RECORDED, seat_of
 from gitmesh.core.resolve.fields import UnreadableFieldError
-from gitmesh.core.resolve.resolver import Resolution, used_requirements
+from gitmesh.core.resolve.resolver import Resolution
 
 _NOT_CHOSEN_REASONS = {
     PINNED: "is not the pinned provider",

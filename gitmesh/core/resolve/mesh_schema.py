@@ -13,9 +13,9 @@ from gitmesh.core.contract.builtin import contract_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, ProviderKind, Requirement, Schema
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.route import has_options
+from gitmesh.core.resolve.bind_requirements import used_requirements
 from gitmesh.core.resolve.candidates import candidates_of
 from gitmesh.core.resolve.ports import PortRequest
-from gitmesh.core.resolve.resolver import used_requirements
 
 _MOUNTED = ("directory", "volume", "access", "device")
 _LABEL = r"(?!-)(?:[A-Za-z0-9-]|[^\x00-\x7f])+(?<!-)"
