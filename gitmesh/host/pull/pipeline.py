@@ -16,6 +16,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.apply.history import forget_failures
 from gitmesh.host.data.journal import TRANSFERS
 from gitmesh.host.node.disks import DISK_FULL_ERRNOS
+from gitmesh.host.node.fingerprints import WatchedFiles
 from gitmesh.host.node.home import BACKUPS, HOME, UPGRADE_UNDO, apply_lock
 from gitmesh.host.node.installation import Installation
 from gitmesh.host.node.isolation import confine_network
@@ -27,14 +28,15 @@ from gitmesh.host.pull.connection import keep_connected
 from gitmesh.host.pull.extra_pulls import last_poll_time, plan_follow_up, schedule_extra_pulls
 from gitmesh.host.pull.first_logins import with_working_logins
 from gitmesh.host.pull.follow_remotes import follow_remotes
-from gitmesh.host.pull.glance import GLANCE_FILE, save_glance
+from gitmesh.host.pull.glance import GLANCE_FILE, Remote, save_glance
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.new_logins import confirm_new_logins
 from gitmesh.host.pull.next_glance import check_providers, is_idle, next_glance, watched_files
 from gitmesh.host.pull.pull_result import BackupFindings, PullResult
+from gitmesh.host.pull.reporting.surroundings import Surroundings
 from gitmesh.host.pull.steps.admit import admit
 from gitmesh.host.pull.steps.apply import apply
-from gitmesh.host.pull.steps.fetch import fetch
+from gitmesh.host.pull.steps.fetch import FetchResult, fetch
 from gitmesh.host.pull.steps.fill import fill
 from gitmesh.host.pull.steps.hold import hold
 from gitmesh.host.pull.steps.provide import provide
@@ -115,31 +117,56 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
 
     fetched = fetch(node, timed=timed)
     verified, earlier_files = verify(node, fetched), fetched.accepted
-    if timed and (changes := confirm_new_logins(node, verified)):
-        earlier, fetched = verified.notes, fetch(node, timed=timed)
-        verified = verify(node, fetched)  # the vault now delivers the logins to their consumers
-        verified.notes.new[:0] = (*earlier.new, *changes)
-        verified.notes.remarks[:0] = (each for each in earlier.remarks if each not in verified.notes.remarks)
+    if timed:
+        fetched, verified = _deliver_new_logins(node, fetched, verified)
     work = None
-    if verified.current is not None:
+    if verified.current is not None:  # otherwise, as on a paused node, the services stay unchanged
         bundle = with_working_logins(node, verified.current, earlier_files=earlier_files, timed=timed)
         filled = fill(node, bundle)
-        admitted = hold(node, admit(node, filled))
+        admitted = hold(node, admit(node, filled))  # before any service can start on the wrong data
         applied = apply(node, admitted, clock)
-        provided = provide(node, admitted, applied)
+        provided = provide(node, admitted, applied)  # after `apply`, which starts the providers' servers
         work = StepResults(filled, admitted, applied, provided)
-    node, switch = follow_remotes(node, verified)
+    node, switch = follow_remotes(node, verified)  # before `report`, which then goes to the new mailbox
     result, surroundings = report(node, verified, work, _check_backups(node, verified, work), switch)
 
     # The rest makes the next pull prompt and cheap.
-    newest = verified.newest
     if timed or has_systemd(node.installed.root):
         _prepare_next_pull(node, verified, result, clock() if clock else node.now, timed=timed)
-    if not (newest and work and files and fetched.documents):
-        return result
+    if work and files and fetched.documents:
+        _save_glance_if_idle(
+            node, verified, work, result, surroundings, files=files, remotes=fetched.documents.remotes
+        )
+    return result
+
+
+def _deliver_new_logins(
+    node: LocalNode, fetched: FetchResult, verified: VerifyResult
+) -> tuple[FetchResult, VerifyResult]:
+    """Set new consumers' logins on the vault's node. If any are new, repeat steps 1 and 2 to deliver them."""
+    if changes := confirm_new_logins(node, verified):
+        earlier, fetched = verified.notes, fetch(node, timed=True)
+        verified = verify(node, fetched)
+        verified.notes.new[:0] = (*earlier.new, *changes)
+        verified.notes.remarks[:0] = (each for each in earlier.remarks if each not in verified.notes.remarks)
+    return fetched, verified
+
+
+def _save_glance_if_idle(
+    node: LocalNode,
+    verified: VerifyResult,
+    work: StepResults,
+    result: PullResult,
+    surroundings: Surroundings,
+    *,
+    files: WatchedFiles,
+    remotes: tuple[Remote, ...],
+) -> None:
+    """Let the next pulls end early for as long as nothing changes."""
+    if (newest := verified.newest) is None:
+        return
     providers = check_providers(node, newest, result, work.provided.provision)
     if providers is not None and is_idle(node, newest, result, files):
-        remotes, runtime = fetched.documents.remotes, work.applied.runtime
         with suppress(ContainerError):
             glance = next_glance(
                 node,
@@ -147,12 +174,11 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
                 result,
                 files=files,
                 remotes=remotes,
-                runtime=runtime,
+                runtime=work.applied.runtime,
                 surroundings=surroundings,
                 providers=providers,
             )
             save_glance(node.root, glance)
-    return result
 
 
 def _prepare_next_pull(

@@ -29,9 +29,9 @@ from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.restic import BackupError
 from gitmesh.host.backup.state import BackupTask
 from gitmesh.host.node.state import StateStore
+from gitmesh.host.pull import node_network
 from gitmesh.host.pull.backups import application_backup
 from gitmesh.host.pull.backups.mesh_backup import MeshBackup
-from gitmesh.host.pull.steps import apply
 from gitmesh.report.status.backups import backup_summary
 from gitmesh.trust.secret import Secret
 from tests.cli.commands.backup_setup import APP, DATA, backup, deploy, gitmesh, run_on
@@ -177,10 +177,10 @@ def test_service_and_its_server_stay_stopped_through_a_backup_a_move_and_a_resto
                 assert spec.guards, "it is closed until it has stopped"
         return original(node, runtime, declaration, repair=repair)
 
-    world, original = site.world, apply._guard_ports
+    world, original = site.world, node_network._guard_ports
     site.write("last")
     stop_without_a_point(site, monkeypatch)
-    monkeypatch.setattr(apply, "_guard_ports", guard_ports)
+    monkeypatch.setattr(node_network, "_guard_ports", guard_ports)
     assert not is_listed_as_saved(world) and not site.server_node
 
     count = len(site.points())
@@ -188,7 +188,7 @@ def test_service_and_its_server_stay_stopped_through_a_backup_a_move_and_a_resto
     assert len(site.points()) == count + 1 and is_listed_as_saved(world) and not site.server_node
     own, reader = ADDRESSES["sparta"], ADDRESSES["athens"]
     assert site.guards == {("postgres@sparta", (reader, own)), ("postgres@sparta", (own,))}
-    monkeypatch.setattr(apply, "_guard_ports", original)
+    monkeypatch.setattr(node_network, "_guard_ports", original)
 
     (world.root("athens") / DATA / "note").write_text("damaged")
     restore(world)

@@ -21,7 +21,7 @@ from gitmesh.host.data.journal import TransferJournal, begin_journal, remove_jou
 from gitmesh.host.pull.guarded_specs import guarded_specs
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.next_glance import watched_files
-from gitmesh.host.pull.steps.apply import _relay_ports
+from gitmesh.host.pull.node_network import _relay_ports
 from gitmesh.host.runtimes.guard.script import guard_script
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.relay_unit import RELAY_SERVICE, install_relay, installed_relays, relay_command

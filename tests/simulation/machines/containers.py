@@ -149,14 +149,14 @@ class _ReleaseRunner:
 
 def install_engine(patch: pytest.MonkeyPatch, engine: Callable[[], Engine]) -> None:
     """Make pulls use the current `engine()`, and skip the firewall, interfaces and disks of this host."""
-    steps = "gitmesh.host.pull.steps"
+    steps, network = "gitmesh.host.pull.steps", "gitmesh.host.pull.node_network"
     replacements = {
         "gitmesh.host.runtimes.files.create": lambda root, *_: _Runtime(root, engine()),
         f"{steps}.apply.SystemdReleaseRunner": lambda *_: _ReleaseRunner(engine()),
-        f"{steps}.apply.install_guard": lambda *_, **__: [],
-        f"{steps}.apply.install_relay": lambda *_: None,
-        f"{steps}.apply.release_forwarding": lambda *_: None,
-        f"{steps}.apply.address_drift": lambda *_: None,
+        f"{network}.install_guard": lambda *_, **__: [],
+        f"{network}.install_relay": lambda *_: None,
+        f"{network}.release_forwarding": lambda *_: None,
+        f"{network}.address_drift": lambda *_: None,
         f"{steps}.apply.reaches_providers": lambda *_: True,
         f"{steps}.provide.list_local_containers": lambda **_: (),
         f"{steps}.report.check_surroundings": lambda *_: Surroundings(),

@@ -86,37 +86,19 @@ def report(
     found, surroundings = conditions.node_findings(node.name, verified.notes.failed), Surroundings()
     if work is not None:
         surroundings = _probe_network_and_disks(node, work)
-        _add_step_results(node, result, work)
-        found += _collect_findings(node, work, surroundings)
-        found += _check_release(node, result, work.admitted.bundle.declaration.gitmesh)
-        follow_image_check(node, result, is_enabled=work.admitted.bundle.declaration.check_images)
-    elif verified.paused is not None:
-        result.runs = node.applied_ids()  # a move to another node may be waiting for this list
-    current, error = verified.current, verified.error
-    if current is not None:
-        result.previews = tuple(
-            id_ for id_, each in current.declaration.assignments.items() if each.disposable
-        )
+        found += _add_work(node, result, work, surroundings)
     provision = ProvisionResult() if work is None else work.provided.provision
-    if bundle := verified.newest or current:
-        add_warnings(node, result, bundle, provision)
-    result.backups = backups
-    result.remarks += backups.remarks
-    result.remarks += map(purged_message, backups.purged)
-    found += map(PullFinding, backups.conditions)
-    is_disk_full = isinstance(error, DiskFullError)
-    _add_findings(node, result, found, current, is_disk_full=is_disk_full)
+    _add_deployment(node, result, verified, provision)
+    found += _add_backups(result, backups)
+    # All findings must be collected by now, because this call masks their secrets.
+    _add_findings(
+        node, result, found, verified.current, is_disk_full=isinstance(verified.error, DiskFullError)
+    )
     if work is not None:
-        _record_outcomes(node, work, result)
+        _record_outcomes(node, work, result)  # after the conditions, which decide each outcome
         declaration = work.admitted.bundle.declaration
         result.runs = without_stopped_replicas(work.applied.runs, declaration, result.conditions)
-    # Forged documents must not silence this node. A replaced node's refs now belong to its successor.
-    misled = isinstance(error, VerificationError) and error.why is not VerificationReason.NOT_MY_KEY
-    if seen := verified.newest or (current if misled or is_disk_full else None):
-        contents = outgoing_documents(seen.verified, current, result, provision, load_outbox(node.root))
-        sender = Sender(node, seen, restart_tallies(result.restarts or ()))
-        if is_disk_full or not _push(sender, contents, result, surroundings):
-            sender.report_from_memory(contents)
+    _publish(node, verified, result, provision, surroundings)
     return result, surroundings
 
 
@@ -131,6 +113,57 @@ def report_full_disk(node: LocalNode) -> None:
             bundle.verified, None, result, ProvisionResult(), load_outbox(node.root)
         )
         Sender(node, bundle).report_from_memory(contents)
+
+
+def _add_work(
+    node: LocalNode, result: PullResult, work: StepResults, surroundings: Surroundings
+) -> list[PullFinding]:
+    """Add the results of steps 3 to 6 to `result`, and return their waits and failures."""
+    declaration = work.admitted.bundle.declaration
+    _add_step_results(node, result, work)
+    found = [*_collect_findings(node, work, surroundings), *_check_release(node, result, declaration.gitmesh)]
+    follow_image_check(node, result, is_enabled=declaration.check_images)
+    return found
+
+
+def _add_deployment(
+    node: LocalNode, result: PullResult, verified: VerifyResult, provision: ProvisionResult
+) -> None:
+    """Add what the node knows about its deployment, even if it could not apply it."""
+    if current := verified.current:
+        assignments = current.declaration.assignments
+        result.previews = tuple(id_ for id_, each in assignments.items() if each.disposable)
+    elif verified.paused is not None:
+        result.runs = node.applied_ids()  # a move to another node may be waiting for this list
+    if bundle := verified.newest or current:
+        add_warnings(node, result, bundle, provision)
+
+
+def _add_backups(result: PullResult, backups: BackupFindings) -> Iterable[PullFinding]:
+    """Add the state of the backups to `result`, and return their failures."""
+    result.backups = backups
+    result.remarks += backups.remarks
+    result.remarks += map(purged_message, backups.purged)
+    return map(PullFinding, backups.conditions)
+
+
+def _publish(
+    node: LocalNode,
+    verified: VerifyResult,
+    result: PullResult,
+    provision: ProvisionResult,
+    surroundings: Surroundings,
+) -> None:
+    """Sign the node's report, answers and confirmations, and push them to the mailbox."""
+    current, error = verified.current, verified.error
+    is_disk_full = isinstance(error, DiskFullError)
+    # Forged documents must not silence this node. A replaced node's refs now belong to its successor.
+    misled = isinstance(error, VerificationError) and error.why is not VerificationReason.NOT_MY_KEY
+    if seen := verified.newest or (current if misled or is_disk_full else None):
+        contents = outgoing_documents(seen.verified, current, result, provision, load_outbox(node.root))
+        sender = Sender(node, seen, restart_tallies(result.restarts or ()))
+        if is_disk_full or not _push(sender, contents, result, surroundings):
+            sender.report_from_memory(contents)
 
 
 def _record_outcomes(node: LocalNode, work: StepResults, result: PullResult) -> None:

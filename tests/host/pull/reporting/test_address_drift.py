@@ -12,8 +12,8 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.doctor.machine_checks import CHECKS
 from gitmesh.host.node.interfaces import PRINT_INTERFACES
 from gitmesh.host.node.programs import run
+from gitmesh.host.pull.node_network import address_remarks
 from gitmesh.host.pull.reporting.address_drift import address_drift
-from gitmesh.host.pull.steps.apply import _address_remarks
 from tests.real import require
 
 pytestmark = pytest.mark.real
@@ -65,6 +65,6 @@ def test_a_new_lease_changes_only_one_stable_address(root):
     ],
 )
 def test_status_and_doctor_show_the_drift(root, declaration, notes, warnings):
-    assert len(_address_remarks(Mock(root=root), declaration)) == notes
+    assert len(address_remarks(Mock(root=root), declaration)) == notes
     context = Mock(root=root.path, declaration=lambda: declaration)
     assert len(list(CHECKS["interfaces"](context))) == warnings
