@@ -13,7 +13,7 @@ from gitmesh.cli.output.terminal import print_error
 
 _OPTIONS = (
     ("--pin", "pins", "REQUIREMENT=PROVIDER", "Choose the provider for a requirement."),
-    ("--set", "values", "KEY=VALUE", "Set a configuration value."),
+    ("--set", "values", "KEY=VALUE", "Set a configuration value, with the keys of `gitmesh set`."),
     ("--place", "places", "REQUIREMENT=PATH|NUMBER", "Set the host path or port number of a requirement."),
     ("--use", "uses", "REQUIREMENT", "Enable an optional requirement."),
     ("--without", "without", "REQUIREMENT", "Disable an optional requirement, even if it has a provider."),

@@ -201,6 +201,7 @@ def _provider_ids(mesh: Mesh, contract: str) -> Iterable[str]:
 def keys(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
     """Complete the requirements and parameters whose values an operator sets."""
     from gitmesh.core.model.connection_limit import limit_settings
+    from gitmesh.core.model.list_keys import LIST_KEYS
 
     for name, each in _typed_module(mesh, ctx).requires.items():
         if each.kind is ProviderKind.OPERATOR:
@@ -210,7 +211,7 @@ def keys(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
             yield from (f"{name}.{ask}" for ask, asked in asks.items() if asked.from_operator)
             yield from (f"{name}.{key}" for key in limit_settings(mesh.contracts[each.contract]))
     yield from ("env.", "limits.memory", "limits.cpus", "limits.nofile")
-    yield from ("connects", "outbound", "replicas", "lead-only")
+    yield from LIST_KEYS
 
 
 @_completer

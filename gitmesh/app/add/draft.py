@@ -163,7 +163,8 @@ class Addition(Struct, frozen=True):
             required = (name for name in self.secrets if not _is_setting(name))
             enabled = [name for name in required if _supplied_requirement(module, name).optional]
             wishes = replace(wishes, uses=(*wishes.uses, *enabled))
-            draft, _ = draft_assignment(base, module, node, wishes)
+            draft, notes = draft_assignment(base, module, node, wishes)
+            self.listener.show_notes(notes)
             for contract in sorted(set(_unprovided(draft.after(), id_).values())):
                 server_node = self._server_node(draft.after(), module, contract, node)
                 draft.checkout = self._with_provider(draft.checkout, contract, node, server_node)

@@ -17,9 +17,9 @@ from gitmesh.app.edits.assignment_draft import (
     set_connection_limits,
     set_default_names,
 )
-from gitmesh.app.edits.connection_edits import split_entries
 from gitmesh.app.edits.data_notes import earlier_backup_notes
 from gitmesh.app.edits.file_headings import add_assignment_headings
+from gitmesh.app.edits.list_edits import edited_entries, put_list
 from gitmesh.app.edits.public_notes import public_change_notes
 from gitmesh.app.edits.save_edits import MeshEdit, is_of_module
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
@@ -48,6 +48,7 @@ from gitmesh.core.model.hosted import MAX_CONNECTIONS, administers_hosted_server
 from gitmesh.core.model.hostname import normalise_name
 from gitmesh.core.model.identity import make_identity
 from gitmesh.core.model.ids import assignment_of
+from gitmesh.core.model.list_keys import REPLICAS, find_list_key
 from gitmesh.core.model.mesh import PRODUCTION, Json, Module
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
 from gitmesh.core.model.wording import first_and_more
@@ -58,8 +59,6 @@ from gitmesh.core.resolve.public_names import default_names
 from gitmesh.core.resolve.replica_checks import private_server_warnings
 from gitmesh.core.resolve.replica_routes import replica_route_warnings
 from gitmesh.report.refusals.terminal import render
-
-_LEAD_ONLY = "lead-only"
 
 
 class AssignOptions(Struct, frozen=True):
@@ -109,6 +108,7 @@ def assign_module(
 ) -> tuple[MeshEdit, list[str]]:
     """Return the edit that assigns a module to a node, and the notes that apply even if no file changes."""
     module, id_ = assignable_module(checkout, name), f"{name}@{node}"
+    options = _with_set_replicas(checkout, module, node, options)
     draft, fresh_notes = draft_assignment(checkout, module, node, options, typed_values)
     notes = complete_assignment(draft, module, id_, prompter)
     if options.fresh:
@@ -150,9 +150,10 @@ def draft_assignment(
 ) -> tuple[AssignmentDraft, list[str]]:
     """Apply the options to the assignment's file without prompting. Raises CommandError.
 
-    Return the draft, and notes about the remaining steps for `--fresh`.
+    Return the draft, and notes about its values and the remaining steps for `--fresh`.
     """
     check_node_exists(checkout.mesh, node)
+    options = _with_set_replicas(checkout, module, node, options)
     _check_single_lead(checkout, module, node, options)
     draft = AssignmentDraft.of(checkout, module.name, node)
     id_, is_new = f"{module.name}@{node}", not draft.blob
@@ -199,11 +200,11 @@ def draft_assignment(
     for each in options.pins:
         name, provider = _split_option_pair(each, "--pin", "REQUIREMENT=PROVIDER")
         draft.put(["pins", name], pinnable_provider(checkout.mesh, module, name, provider))
-    _put_values(draft, module, id_, options.values, typed_values or {})
+    value_notes = _put_values(draft, module, id_, options.values, typed_values or {})
     for each in options.places:
         name, where = _split_option_pair(each, "--place", "REQUIREMENT=PATH|NUMBER")
         draft.put(["place", name], parse_place(module, name, where))
-    return draft, fresh_notes
+    return draft, [*fresh_notes, *value_notes]
 
 
 def default_environment(checkout: Checkout, name: str, node: str) -> str:
@@ -280,6 +281,25 @@ def _initial_storage(checkout: Checkout, module: Module, id_: str, environment: 
     return [each.name for each in storage if candidates_of(mesh, each, environment).able]
 
 
+def _with_set_replicas(
+    checkout: Checkout, module: Module, node: str, options: AssignOptions
+) -> AssignOptions:
+    """Return the options with `--set replicas=…` turned into `--replicas`, which checks the nodes."""
+    lead = checkout.mesh.assignments.get(f"{module.name}@{node}")
+    given = [
+        each
+        for each in options.values
+        if "=" in each and find_list_key(module, each.partition("=")[0]) is REPLICAS
+    ]
+    if not given:
+        return options
+    if len(given) > 1 or options.replicas is not None:
+        raise UsageError("`replicas` is given more than once\nlist all nodes in one --replicas")
+    key, _, text = given[0].partition("=")
+    others = tuple(each for each in options.values if each not in given)
+    return replace(options, values=others, replicas=",".join(edited_entries(lead, REPLICAS, key, text)))
+
+
 def _check_single_lead(checkout: Checkout, module: Module, node: str, options: AssignOptions) -> None:
     """Raise UsageError for a second assignment of a service that has or would get replicas."""
     others, typed = checkout.assignments_of(module.name), _split_nodes(options.replicas or "")
@@ -341,20 +361,21 @@ def _put_uses(draft: AssignmentDraft, module: Module, uses: Sequence[str], optio
 
 def _put_values(
     draft: AssignmentDraft, module: Module, id_: str, texts: Sequence[str], typed: Mapping[str, Json]
-) -> None:
-    """Validate and write values, given as KEY=VALUE `texts` or as `typed` Python values."""
+) -> list[str]:
+    """Validate and write values, given as KEY=VALUE `texts` or as `typed` Python values. Return warnings."""
     mesh = draft.checkout.mesh
     pairs = [_split_option_pair(each, "--set", "KEY=VALUE", may_be_empty=True) for each in texts]
-    if _LEAD_ONLY not in module.requires:
-        # A scheduler must be listed by the commit that adds it, or every replica starts it.
-        for text in (text for key, text in pairs if key == _LEAD_ONLY):
-            draft.put_lead_only(split_entries(text))
-        pairs = [(key, text) for key, text in pairs if key != _LEAD_ONLY]
+    notes = []
+    for key, text in pairs:
+        if list_key := find_list_key(module, key):
+            notes += put_list(draft, id_, list_key, key, text)
+    pairs = [(key, text) for key, text in pairs if not find_list_key(module, key)]
     values = [(key, text, parse_value(mesh, module, key, text)) for key, text in pairs]
     values += [(key, str(value), validate_value(mesh, module, key, value)) for key, value in typed.items()]
     for key, _, value in values:
         draft.put(["values", key], value)
     _check_public_names_unchanged(draft.checkout, module, id_, values)
+    return notes
 
 
 def _check_public_names_unchanged(

@@ -113,13 +113,6 @@ class AssignmentDraft(Struct):
         """Add `item` to the list at `key` unless it is already listed."""
         self._edit([key], lambda blob: add(blob, key, item))
 
-    def put_lead_only(self, containers: Sequence[str]) -> None:
-        """Replace the list of containers that replicas omit. An empty list removes the key."""
-        if names := sorted(set(filter(None, containers))):
-            self.put(["lead-only"], list(names))
-        else:
-            self.drop(["lead-only"])
-
     def grant_bundled_jobs(self, module: Module) -> None:
         """Grant the module's host jobs if gitmesh bundles them."""
         if gets_host_job_grant(self.checkout, module):

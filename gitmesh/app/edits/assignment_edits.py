@@ -10,14 +10,9 @@ from msgspec.structs import replace
 from gitmesh.app.edits.allowances import allow_last_removal
 from gitmesh.app.edits.assignment_draft import AssignmentDraft, draft_edit, open_assignment, spread_notes
 from gitmesh.app.edits.close_previews import close_previews, previews_of
-from gitmesh.app.edits.connection_edits import (
-    is_connection_key,
-    set_connections,
-    split_entries,
-    without_entries,
-)
 from gitmesh.app.edits.data_notes import final_point_notes, with_data_notes
 from gitmesh.app.edits.file_headings import add_values_headings
+from gitmesh.app.edits.list_edits import edited_entries, put_list
 from gitmesh.app.edits.request_edits import rename_in_requests, request_changes
 from gitmesh.app.edits.save_edits import Changes, MeshEdit, edit_errors
 from gitmesh.app.errors import (
@@ -47,6 +42,7 @@ from gitmesh.core.model.container_settings import setting_key, settings_of
 from gitmesh.core.model.http_service import is_service_contract
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.list_keys import REPLICAS, find_list_key
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module
 from gitmesh.core.model.preview import close_command
 from gitmesh.core.model.refusal import Code
@@ -201,14 +197,13 @@ def set_assignment_value(
     """
     id_ = require_assignment(checkout, name).id
     draft, module = open_assignment(checkout, id_)
-    if is_connection_key(module, key) and not draft.has_entry("values", key):
-        return set_connections(draft, id_, key, value)
-    lead = checkout.mesh.assignments[id_]
-    if _is_list_key(module, key, "replicas"):
-        return _set_replicas(checkout, lead, _edited_list(lead.replicas, key, value, "NODE"))
-    if _is_list_key(module, key, "lead-only"):
-        draft.put_lead_only(_edited_list(lead.lead_only, key, value, "CONTAINER"))
-    elif value is None:
+    list_key = find_list_key(module, key)
+    if list_key is REPLICAS:
+        lead = checkout.mesh.assignments[id_]
+        return _set_replicas(checkout, lead, edited_entries(lead, list_key, key, value))
+    if list_key and not draft.has_entry("values", key):
+        return draft_edit(draft, id_, put_list(draft, id_, list_key, key, value))
+    if value is None:
         if not draft.has_entry("values", key):
             check_setting_key(checkout.mesh, module, key)
         draft.drop(["values", key])
@@ -217,23 +212,6 @@ def set_assignment_value(
     else:
         draft.put(["values", key], convert(checkout.mesh, module, key, value))
     return _without_unused_secrets(draft_edit(draft, id_), module, key)
-
-
-def _is_list_key(module: Module, key: str, name: str) -> bool:
-    return key in (name, f"{name}+", f"{name}-") and key not in module.requires
-
-
-def _edited_list(current: Sequence[str], key: str, value: Json, placeholder: str) -> list[str]:
-    """Return the entries of `value`, added to or dropped from `current` if `key` ends in `+` or `-`."""
-    name = key.rstrip("+-")
-    if value is None and key != name:
-        raise UsageError(f"--unset drops all entries\nto drop one, pass {name}-={placeholder} instead")
-    entries = [] if value is None else split_entries(value)
-    if key.endswith("+"):
-        entries += current
-    elif key.endswith("-"):
-        entries = without_entries(name, current, value)
-    return sorted(set(filter(None, entries)))
 
 
 def _set_replicas(checkout: Checkout, lead: Assignment, nodes: Sequence[str]) -> MeshEdit:
@@ -359,8 +337,8 @@ def set_shared_value(
     definition = require_module(mesh, module)
     _check_label(mesh, label)
     check_environment_name(environment)
-    if is_connection_key(definition, key):
-        raise UsageError(f"`{key}` belongs in an assignment or a spread", f"gitmesh set {module} {key} VALUE")
+    if find_list_key(definition, key):
+        raise UsageError(f"`{key}` belongs in an assignment's own file", f"gitmesh set {module} {key} VALUE")
     if "." in key and not setting_key(definition, key):
         check_setting_key(mesh, definition, key)
         raise UsageError(f"`{key}` can only be set per assignment", f"gitmesh set {module} {key} VALUE")

@@ -4,58 +4,52 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gitmesh.app.edits.assignment_draft import AssignmentDraft, draft_edit
-from gitmesh.app.edits.save_edits import MeshEdit
+from gitmesh.app.edits.assignment_draft import AssignmentDraft
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.address_range import address_range_problem
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.isolation import ANY_OUTBOUND, NO_OUTBOUND, Isolation
-from gitmesh.core.model.mesh import Json, Mesh, Module
+from gitmesh.core.model.mesh import Assignment, Json, Mesh
 from gitmesh.core.model.reference import references
 from gitmesh.core.resolve.connections import target_problem
 
-_KEYS = ("connects", "connects+", "connects-", "outbound", "outbound+", "outbound-")
 _EVERYWHERE = ("0.0.0.0/0", "::/0")
 
 
-def is_connection_key(module: Module, key: str) -> bool:
-    """Return whether `set` treats `key` as one of these keys. A requirement with that name has priority."""
-    return key in _KEYS and key not in module.requires
-
-
-def set_connections(draft: AssignmentDraft, id_: str, key: str, value: Json) -> MeshEdit:
-    """Return an edit that sets a list, changes it if `key` ends in `+` or `-`, or removes it for None."""
+def put_connections(
+    draft: AssignmentDraft, id_: str, assignment: Assignment | None, key: str, value: Json
+) -> list[str]:
+    """Set a list, change it if `key` ends in `+` or `-`, or remove it for None. Return warnings."""
     mesh, name = draft.checkout.mesh, key.rstrip("+-")
-    assignment = mesh.assignments[id_]
+    connects, outbound = (assignment.connects, assignment.outbound) if assignment else ((), None)
     is_empty_list = str(value).replace(" ", "") == "[]"
     if value is None or (key, value) == ("outbound", ANY_OUTBOUND) or (key == "connects" and is_empty_list):
         draft.drop([name])
-        return draft_edit(draft, id_)
+        return []
 
     if key == "outbound" and (value == NO_OUTBOUND or is_empty_list):
         draft.put([name], [])
     elif key.endswith("-"):
-        current = assignment.connects if name == "connects" else assignment.outbound or ()
-        draft.put([name], without_entries(name, current, value))
+        draft.put([name], without_entries(name, connects if name == "connects" else outbound or (), value))
     else:
         entries = _valid_entries(mesh, name, value)
         if key == "connects+":
-            entries = [*assignment.connects, *entries]
+            entries = [*connects, *entries]
         elif key == "outbound+":
-            entries = [*(_EVERYWHERE if assignment.outbound is None else assignment.outbound), *entries]
+            entries = [*(_EVERYWHERE if outbound is None else outbound), *entries]
         draft.put([name], list(dict.fromkeys(entries)))
 
     notes = []
     if name == "outbound" and mesh.isolation is Isolation.REPORT:
         notes.append("warning: other traffic is only reported until mesh.yaml sets `isolation: enforce`")
-    if key == "outbound+" and assignment.outbound is None:
+    if key == "outbound+" and outbound is None:
         notes.append("warning: other addresses stay reachable; to allow only these, use `=` instead of `+=`")
-    if key == "outbound" and "route" in mesh.modules[assignment.module].provides:
+    if key == "outbound" and "route" in mesh.modules[module_of(id_)].provides:
         notes.append("warning: certificates from an authority outside these ranges cannot be renewed")
     if key == "outbound" and _uses_external_sign_on(draft.checkout, id_):
         notes.append("warning: sign-on fails unless `outbound` includes the identity provider's addresses")
-    return draft_edit(draft, id_, notes)
+    return notes
 
 
 def _uses_external_sign_on(checkout: Checkout, id_: str) -> bool:

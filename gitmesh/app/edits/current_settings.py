@@ -12,7 +12,7 @@ from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.arguments import parse_value, require_module
 from gitmesh.core.definition.written_values import declared_name
 from gitmesh.core.model.container_settings import setting_key, value_layers
-from gitmesh.core.model.isolation import NO_OUTBOUND
+from gitmesh.core.model.list_keys import LIST_KEYS
 from gitmesh.core.model.mesh import Json, Mesh, Module, ValueLayers
 from gitmesh.core.resolve.assignment_schema import is_handed, is_secret_parameter
 from gitmesh.credentials.masking import looks_secret, mask_credentials
@@ -33,14 +33,8 @@ def service_settings(mesh: Mesh, id_: str) -> list[ListedSetting]:
     for values, at, _ in value_layers(mesh, service):
         for each in _listed(mesh, module, values, at.file):
             found.setdefault(each.key, each)
-    outbound = (NO_OUTBOUND,) if service.outbound == () else service.outbound
-    for key, entries in (
-        ("connects", service.connects),
-        ("outbound", outbound),
-        ("replicas", service.replicas),
-        ("lead-only", service.lead_only),
-    ):
-        if entries:
+    for key, list_key in LIST_KEYS.items():
+        if entries := list_key.entries(service):
             found.setdefault(key, ListedSetting(key, ",".join(entries), service.at.file))
     return [found[key] for key in sorted(found)]
 

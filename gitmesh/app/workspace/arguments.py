@@ -21,6 +21,7 @@ from gitmesh.core.contract.values import check_value
 from gitmesh.core.model.container_settings import LIMITS, Setting, setting_key
 from gitmesh.core.model.http_service import provision_of
 from gitmesh.core.model.ids import NAME, module_of
+from gitmesh.core.model.list_keys import LIST_KEYS
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, Node, ProviderKind, Requirement, Schema
 from gitmesh.core.model.replicas import lead_of
 from gitmesh.core.model.route import OPTIONS, has_options, with_sign_in
@@ -308,19 +309,17 @@ def _setting_schema(mesh: Mesh, module: Module, key: str) -> Schema:
             f"`{module.name}` has no setting `{key}`, because its module defines the images",
             f"gitmesh image set {module.name} TAG",
         )
-    if key == "replicas":
+    if list_key := LIST_KEYS.get(key):
         raise UsageError(
-            "`replicas` lists the nodes that run more copies of one service",
-            f"gitmesh set {module.name} replicas NODE,NODE",
+            f"`{key}` is a list in the assignment's file, not one of its values",
+            f"gitmesh set {module.name} {key}={list_key.placeholder}",
         )
-    if key in ("connects", "outbound"):
-        raise UsageError(f"only `gitmesh set` changes `{key}`", f"gitmesh set {module.name} {key} LIST")
     if key == "isolation":
         raise UsageError("`isolation` applies to the whole mesh; set it in mesh.yaml")
     qualified = [each for each in settable if each.endswith(f".{key}")]
     hint = (
         (qualified and f"; did you mean {' or '.join(f'`{each}`' for each in qualified)}?")
-        or did_you_mean(key, [*settable, "connects", "outbound", "lead-only"])
+        or did_you_mean(key, [*settable, *LIST_KEYS])
         or f"; available: {_quote_names([*settable, *_container_keys(module)]) or 'none'}"
     )
     option, route = key.partition(".")[2], mesh.contracts.get("route")

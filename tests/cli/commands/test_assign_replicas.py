@@ -5,9 +5,11 @@ import json
 import pytest
 from click.testing import CliRunner
 
+from gitmesh.app.edits.current_settings import service_settings
 from gitmesh.app.edits.rollback import _other_services
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.main import cli
+from gitmesh.core.model.list_keys import LIST_KEYS
 from tests.cases.support import mesh_files
 from tests.core.replicated import SHOP, SHOP_MODULE, generated_shop, shop_mesh
 from tests.core.resolve.support import BASE_CASE
@@ -31,6 +33,42 @@ def run(mesh, *arguments):
 
 def replicas(mesh):
     return open_mesh(mesh).mesh.assignments["shop@athens"].replicas
+
+
+LIST_VALUES = {
+    "connects": "node:athens:22",
+    "outbound": "192.0.2.0/24",
+    "replicas": "sparta",
+    "lead-only": "worker",
+}
+
+
+@pytest.mark.parametrize("name", LIST_KEYS)
+@pytest.mark.parametrize("command", [("set", "shop"), ("assign", "shop", "--set")])
+def test_every_list_key_can_be_set_listed_and_shortened(mesh, name, command):
+    def listed():
+        return {each.key: each.value for each in service_settings(open_mesh(mesh).mesh, "shop@athens")}
+
+    run(mesh, *command, f"{name}={LIST_VALUES[name]}")
+    assert listed()[name] == LIST_VALUES[name]
+    run(mesh, *command, f"{name}-={LIST_VALUES[name]}")
+    assert listed().get(name) == ("none" if name == "outbound" else None)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        ("--set", "replicas=athens"),
+        ("--set", "replicas=2"),
+        ("--set", "replicas=sparta", "--replicas", "delphi"),
+        ("--set", "connects=nothing"),
+        ("--set", "outbound=somewhere"),
+    ],
+)
+def test_set_option_validates_a_list_before_it_writes(mesh, options):
+    before = (mesh / SHOP).read_bytes()
+    assert run(mesh, "assign", "shop", *options) == 2
+    assert (mesh / SHOP).read_bytes() == before
 
 
 def test_the_option_replaces_the_list_and_other_options_keep_it(mesh):
