@@ -22,7 +22,7 @@ from typing import Any
 
 from gitmesh.core.model.request_log import REQUEST_LOG, REQUEST_LOG_FOLDER
 from gitmesh.host.adapters.base import ADMIN_SOCKET, Backend, Consumer, NotReadyError
-from gitmesh.host.adapters.edge import CaddyEdge
+from gitmesh.host.adapters.edge.adapter import CaddyEdge
 from gitmesh.host.adapters.http_api import request_json
 from tests.host.servers import ADDRESS, Server, caddy_at_socket, free_port, temporary_server
 

@@ -20,8 +20,8 @@ from gitmesh.core.model.backup import BackupSettings
 from gitmesh.core.model.wal import LogSnapshot
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup.restic import Repository
-from gitmesh.host.backup.wal_state import LogTarget, save_target
-from gitmesh.host.backup.wal_store import list_logs
+from gitmesh.host.backup.wal.state import LogTarget, save_target
+from gitmesh.host.backup.wal.store import list_logs
 from gitmesh.host.node.home import ETC, HOME
 from gitmesh.trust.keys import SealingKey, write_key
 from tests.host.servers import ADDRESS, free_port, temporary_server

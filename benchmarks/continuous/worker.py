@@ -30,7 +30,7 @@ def upload(root: Path, identity: str) -> dict[str, float]:
 
 def base(root: Path, identity: str) -> dict[str, float]:
     from gitmesh.fsops import RootDir
-    from gitmesh.host.backup.wal_base import take_base
+    from gitmesh.host.backup.wal.base import take_base
 
     with RootDir(root) as files:
         take_base(files, identity)
@@ -45,9 +45,9 @@ def restore(root: Path, identity: str, second: str) -> dict[str, float]:
     from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
     from gitmesh.core.model.wal import select_history
     from gitmesh.fsops import RootDir
-    from gitmesh.host.backup.replay import replayed_server
-    from gitmesh.host.backup.wal_state import load_target
-    from gitmesh.host.backup.wal_store import list_logs
+    from gitmesh.host.backup.wal.replay import replayed_server
+    from gitmesh.host.backup.wal.state import load_target
+    from gitmesh.host.backup.wal.store import list_logs
     from gitmesh.host.data.drivers.base import DUMP, PartContext
     from gitmesh.host.data.drivers.database import Database
     from gitmesh.host.data.drivers.database_target import DatabaseTarget

@@ -23,7 +23,7 @@ PRELOADED = (
     "pygit2",
     "pyrage",
     "gitmesh.host.adapters.postgres",
-    "gitmesh.host.adapters.edge",
+    "gitmesh.host.adapters.edge.adapter",
 )
 """The slow imports of a full pull, in the order in which it needs them."""
 

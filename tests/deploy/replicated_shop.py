@@ -18,7 +18,7 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.host.apply.converge import converge
 from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.runtimes.base import FILES
-from gitmesh.host.runtimes.release_runner import JobState
+from gitmesh.host.runtimes.podman.release_runner import JobState
 from tests.deploy.fleet import ProcessRuntime, running_processes
 from tests.real import PROJECT
 from tests.world import NODES, World

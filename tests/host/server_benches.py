@@ -32,7 +32,7 @@ from gitmesh.host.adapters.base import (
     RejectedError,
     require_credential,
 )
-from gitmesh.host.adapters.edge import CaddyEdge
+from gitmesh.host.adapters.edge.adapter import CaddyEdge
 from gitmesh.host.adapters.exec import Exec
 from gitmesh.host.adapters.http_api import request_json
 from gitmesh.host.adapters.mariadb import MariaDB

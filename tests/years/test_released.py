@@ -30,8 +30,8 @@ from gitmesh.deploy.audit import audit
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import RejectedError
-from gitmesh.host.backup.wal_state import load_target
-from gitmesh.host.backup.wal_store import list_logs
+from gitmesh.host.backup.wal.state import load_target
+from gitmesh.host.backup.wal.store import list_logs
 from gitmesh.host.pull.transfers import drivers
 from gitmesh.repo.git.objects import read_files
 from gitmesh.trust.declaration_bytes import read_declaration

@@ -228,7 +228,7 @@ def _values_by_module() -> dict[str, dict[str, object]]:
             "then": "",
         },
         "host/adapters/git.py": {"account.vault": True},
-        "host/backup/replay.py": {"text": "true"},  # each constant is checked on its own
+        "host/backup/wal/replay.py": {"text": "true"},  # each constant is checked on its own
         "host/data/drivers/mariadb.py": {"blocks": 2**20, "server": _SERVER},
         "host/pull/poll_script.py": {
             "watched": [
@@ -241,7 +241,7 @@ def _values_by_module() -> dict[str, dict[str, object]]:
                 ),
             ]
         },
-        "host/runtimes/foreign_containers.py": {
+        "host/runtimes/podman/foreign_containers.py": {
             "writer.unit": "hellas.postgres.postgres.service",
             "writer.container": SimpleNamespace(name="forge-db-1", engine="docker"),
         },

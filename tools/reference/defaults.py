@@ -11,7 +11,8 @@ from gitmesh.core.model.refusal import At
 from gitmesh.deploy import pending, run
 from gitmesh.host.data.drivers import rsync
 from gitmesh.host.node import home
-from gitmesh.host.runtimes import images, units
+from gitmesh.host.runtimes import units
+from gitmesh.host.runtimes.podman import images
 from gitmesh.repo.git import path_grammar
 from gitmesh.repo.yaml.document import read
 from gitmesh.trust import root

@@ -39,7 +39,7 @@ def read_containers(source: Path | None) -> tuple[RunningContainer, ...]:
     """Parse the inspect output in `source` ("-" for standard input), or inspect this machine if None."""
     if source is None:
         from gitmesh.host.node.programs import ContainerError
-        from gitmesh.host.runtimes.foreign_containers import list_local_containers
+        from gitmesh.host.runtimes.podman.foreign_containers import list_local_containers
 
         try:
             return list_local_containers(stopped=True)

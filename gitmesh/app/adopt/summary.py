@@ -83,7 +83,7 @@ def ordered_takeover_command(
 
     Services that wait for a database are omitted, because the copy command stops them.
     """
-    from gitmesh.host.runtimes.foreign_containers import takeover_command
+    from gitmesh.host.runtimes.podman.foreign_containers import takeover_command
 
     ordered = sorted(adopted, key=lambda each: each.module in used)
     ended = (each for each in ordered if not awaited_databases(mesh, f"{each.module}@{node}"))

@@ -56,7 +56,7 @@ from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.record import RecordedTransfer
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import LogSelection, TransferPhase, restore_id
-from gitmesh.core.resolve.transfer_checks import restorable_data
+from gitmesh.core.resolve.checks.transfer_checks import restorable_data
 from gitmesh.core.resolve.upgrades import image_data_versions
 from gitmesh.text.wording import in_utc
 

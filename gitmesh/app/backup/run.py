@@ -21,7 +21,7 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.wal import log_identity
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup.state import BackupTask
-from gitmesh.host.backup.wal import run_uploader
+from gitmesh.host.backup.wal.upload import run_uploader
 from gitmesh.host.node.home import SERVICE
 from gitmesh.host.node.installation import read_installation
 from gitmesh.host.node.isolation import confine_network

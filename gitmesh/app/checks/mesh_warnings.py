@@ -23,27 +23,27 @@ from gitmesh.core.definition.provides import provision_warnings
 from gitmesh.core.definition.unused import consumed_fields, enforced_field_warnings
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, relocate_refusal
-from gitmesh.core.resolve.backup_checks import (
+from gitmesh.core.resolve.checks.backup_checks import (
     backup_warnings,
     release_point_warnings,
     unpaused_replica_warnings,
 )
-from gitmesh.core.resolve.checks import unread_handed_warnings
-from gitmesh.core.resolve.grants import name_server_warnings, public_address_warnings, unsafe_place_warnings
-from gitmesh.core.resolve.mass_removal import removed_node_warnings
-from gitmesh.core.resolve.path_warnings import ownership_warnings, unmounted_path_warnings
-from gitmesh.core.resolve.redis_capacity import full_redis_warnings, ignored_exclusive_warnings
-from gitmesh.core.resolve.replica_checks import private_server_warnings
-from gitmesh.core.resolve.replica_routes import replica_route_warnings
-from gitmesh.core.resolve.requirement_renames import unused_data_warnings
-from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.core.resolve.resource_name_checks import resource_name_warnings
-from gitmesh.core.resolve.routes import (
+from gitmesh.core.resolve.checks.mass_removal import removed_node_warnings
+from gitmesh.core.resolve.checks.redis_capacity import full_redis_warnings, ignored_exclusive_warnings
+from gitmesh.core.resolve.checks.replica_checks import private_server_warnings
+from gitmesh.core.resolve.checks.replica_routes import replica_route_warnings
+from gitmesh.core.resolve.checks.resource_name_checks import resource_name_warnings
+from gitmesh.core.resolve.checks.routes import (
     leftover_port_warnings,
     podman_proxy_warnings,
     request_log_warnings,
     uncovered_name_warnings,
 )
+from gitmesh.core.resolve.checks.run_checks import unread_handed_warnings
+from gitmesh.core.resolve.grants import name_server_warnings, public_address_warnings, unsafe_place_warnings
+from gitmesh.core.resolve.path_warnings import ownership_warnings, unmounted_path_warnings
+from gitmesh.core.resolve.requirement_renames import unused_data_warnings
+from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.undeclared_moves import left_data_warnings, paused_target_warnings
 from gitmesh.repo.git.history import files_at
 from gitmesh.repo.git.log import superseded_files

@@ -55,9 +55,9 @@ from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.resolve.assignment_schema import value_schemas
 from gitmesh.core.resolve.bindings import default_place
 from gitmesh.core.resolve.candidates import candidates_of
+from gitmesh.core.resolve.checks.replica_checks import private_server_warnings
+from gitmesh.core.resolve.checks.replica_routes import replica_route_warnings
 from gitmesh.core.resolve.public_names import default_names
-from gitmesh.core.resolve.replica_checks import private_server_warnings
-from gitmesh.core.resolve.replica_routes import replica_route_warnings
 from gitmesh.report.refusals.terminal import render
 
 

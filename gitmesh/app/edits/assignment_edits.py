@@ -48,8 +48,8 @@ from gitmesh.core.model.preview import close_command
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.assignment_schema import is_secret_parameter
 from gitmesh.core.resolve.bind_requirements import used_requirements
+from gitmesh.core.resolve.checks.stops import DEPLOYING_SEATS
 from gitmesh.core.resolve.final_points import missing_servers
-from gitmesh.core.resolve.stops import DEPLOYING_SEATS
 from gitmesh.repo.load.assignments import without_empty_sections
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import add, put_entries

@@ -23,9 +23,9 @@ from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.transfer import LogSelection, restore_id
 from gitmesh.core.model.wal import select_history
 from gitmesh.core.resolve.backups import why_no_log
-from gitmesh.core.resolve.transfer_checks import logged_databases
+from gitmesh.core.resolve.checks.transfer_checks import logged_databases
 from gitmesh.host.backup.restic import Repository
-from gitmesh.host.backup.wal_store import list_logs
+from gitmesh.host.backup.wal.store import list_logs
 from gitmesh.repo.git.last_record import records_until
 from gitmesh.text.safe import safe
 

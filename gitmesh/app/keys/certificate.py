@@ -14,9 +14,9 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from gitmesh.app.errors import RefusedError
 from gitmesh.core.model.hostname import covers_hostname
 from gitmesh.core.model.route import certificate_requirement, has_options
+from gitmesh.core.resolve.checks.routes import route_claims
 from gitmesh.core.resolve.fields import UnreadableFieldError
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.core.resolve.routes import route_claims
 from gitmesh.trust.pem import canonical_pem
 from gitmesh.trust.secret import Secret
 

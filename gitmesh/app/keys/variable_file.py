@@ -36,9 +36,9 @@ from gitmesh.core.model.container_settings import (
 from gitmesh.core.model.file_formats import has_line_break_or_control
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module
+from gitmesh.core.resolve.checks.setting_checks import setting_problem
 from gitmesh.core.resolve.handed_values import fits_multiline_variable
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.core.resolve.setting_checks import setting_problem
 from gitmesh.trust.secret import Secret
 
 _FILE = "_FILE"

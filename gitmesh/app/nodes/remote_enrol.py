@@ -27,7 +27,7 @@ from gitmesh.core.model.format_versions import formats_of
 from gitmesh.core.model.isolation import INTERFACE_ADDRESSES
 from gitmesh.core.model.mesh import Mesh, Node
 from gitmesh.core.model.remotes import KeyRole
-from gitmesh.core.resolve.architecture_checks import foreign_postgres_servers
+from gitmesh.core.resolve.checks.architecture_checks import foreign_postgres_servers
 from gitmesh.host.node.installation import SSH_FILES
 from gitmesh.host.node.interfaces import PRINT_INTERFACES, stable_addresses
 from gitmesh.trust.enrolment import Token, enrolment_from_line, fingerprint, next_epoch, open_enrolment

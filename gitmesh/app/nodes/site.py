@@ -27,8 +27,8 @@ from gitmesh.core.model.health import is_server_error, is_site_broken
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES, normalise_name
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.replicas import assignment_nodes
+from gitmesh.core.resolve.checks.replica_routes import http_check
 from gitmesh.core.resolve.data_copies import ADMIN
-from gitmesh.core.resolve.replica_routes import http_check
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.text.wording import join_with_and
 from gitmesh.trust.secret import Secret

@@ -80,7 +80,7 @@ def pull_once(
     from gitmesh.host.node.installation import NODE_FILE, NotEnrolledError, read_installation
     from gitmesh.host.node.programs import ContainerError
     from gitmesh.host.pull.pipeline import pull as pull_node
-    from gitmesh.host.runtimes.takeover import UnknownContainerError
+    from gitmesh.host.runtimes.podman.takeover import UnknownContainerError
     from gitmesh.trust.keys import InvalidKeyError
     from gitmesh.vault.sops import SopsEncryptError, SopsReadError
 

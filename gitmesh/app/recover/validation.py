@@ -22,7 +22,7 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import has_other_architecture, image_architecture
 from gitmesh.core.model.refusal import Refusal
-from gitmesh.core.resolve.architecture_checks import point_architecture, postgres_directories
+from gitmesh.core.resolve.checks.architecture_checks import point_architecture, postgres_directories
 from gitmesh.repo.yaml.edit import put
 
 

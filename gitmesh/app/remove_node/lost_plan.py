@@ -46,7 +46,7 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import LOST_ORPHANS, RestoreRequest
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.core.resolve.backups import dumped_requirements
-from gitmesh.core.resolve.transfer_checks import restorable_data
+from gitmesh.core.resolve.checks.transfer_checks import restorable_data
 from gitmesh.repo.yaml.edit import put
 
 PointChooser = Callable[[str], Point | None]

@@ -19,7 +19,7 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup.job import node_storage
 from gitmesh.host.backup.restic import BackupError
-from gitmesh.host.backup.wal_store import log_repository
+from gitmesh.host.backup.wal.store import log_repository
 from gitmesh.host.node.installation import read_installation
 from gitmesh.host.node.isolation import confine_network
 from gitmesh.host.pull.backups.application_backup import without_pulls

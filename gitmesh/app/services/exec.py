@@ -65,7 +65,7 @@ def exec_in_copy(
     from gitmesh.host.node.programs import ContainerError, has_systemd
     from gitmesh.host.pull.last_applied import last_applied
     from gitmesh.host.pull.local_node import LocalNode
-    from gitmesh.host.runtimes.disposable import disposable_container
+    from gitmesh.host.runtimes.podman.disposable import disposable_container
 
     with access.node_errors("exec"), RootDir(root) as files:
         declaration, id_ = access.local_assignment(root, name)

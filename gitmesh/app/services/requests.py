@@ -18,7 +18,7 @@ from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.replicas import all_copies, copies
 from gitmesh.core.model.request_log import REQUEST_LOG
 from gitmesh.fsops import RootDir
-from gitmesh.host.adapters.edge_requests import VISITOR_LEFT, LoggedRequest, RequestLog
+from gitmesh.host.adapters.edge.requests import VISITOR_LEFT, LoggedRequest, RequestLog
 from gitmesh.text.safe import safe
 
 _FROM_A_CLONE = "run this command in a clone of the mesh, or on Caddy's node"

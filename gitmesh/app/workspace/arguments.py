@@ -27,8 +27,8 @@ from gitmesh.core.model.replicas import lead_of
 from gitmesh.core.model.route import OPTIONS, has_options, with_sign_in
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.resolve.assignment_schema import is_handed, is_secret_parameter, value_schemas
+from gitmesh.core.resolve.checks.setting_checks import setting_problem
 from gitmesh.core.resolve.grants import possible_grants
-from gitmesh.core.resolve.setting_checks import setting_problem
 from gitmesh.repo.load.assignments import PLACED
 from gitmesh.repo.load.instances import RESERVED_NAME
 from gitmesh.repo.yaml.document import read

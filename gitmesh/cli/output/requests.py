@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from gitmesh.text.safe import safe
 
 if TYPE_CHECKING:
-    from gitmesh.host.adapters.edge_requests import LoggedRequest
+    from gitmesh.host.adapters.edge.requests import LoggedRequest
 
 _MAX_METHOD, _MAX_HOST, _MAX_PATH = 16, 100, 200
 

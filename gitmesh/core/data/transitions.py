@@ -32,7 +32,7 @@ from gitmesh.core.model.record import Arrival, DataOrigin, ProviderReturn
 def advance(dataset: Dataset, event: DatasetEvent) -> Dataset:
     """Return the dataset after `event`. An event that does not apply to its state changes nothing.
 
-    Every commit has a next state, so that one run can report all refusals (`core.resolve.move_checks`).
+    Every commit has a next state, so that one run of `core.resolve.checks.move_checks` reports all refusals.
     """
     match dataset.state, event:
         case Orphaned() | Purging() | Purged(), _:

@@ -42,10 +42,10 @@ from gitmesh.core.resolve.bindings import (
     Binding,
     waits_on_provider,
 )
+from gitmesh.core.resolve.checks.issuers import issuer_hosts
 from gitmesh.core.resolve.connections import extra_destinations
 from gitmesh.core.resolve.fields import FieldReader, as_text
 from gitmesh.core.resolve.hosted_servers import hosted_server
-from gitmesh.core.resolve.issuers import issuer_hosts
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.upgrade_attempts import upgrade_images
 

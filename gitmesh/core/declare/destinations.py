@@ -16,9 +16,9 @@ from gitmesh.core.model.mesh import FieldName, ProviderKind
 from gitmesh.core.model.reference import Text
 from gitmesh.core.model.route import sign_in_requirement
 from gitmesh.core.resolve.bindings import Binding, private_name
+from gitmesh.core.resolve.checks.routes import route_options
 from gitmesh.core.resolve.connections import is_port, port_destinations
 from gitmesh.core.resolve.fields import FieldReader
-from gitmesh.core.resolve.routes import route_options
 
 _HOST_AND_PORT = re.compile(r"(?<![\w.-])([\w.-]+):([1-9][0-9]{0,4})\b")
 

@@ -27,10 +27,10 @@ from gitmesh.core.model.record import Record
 from gitmesh.core.model.reference import references
 from gitmesh.core.model.replicas import copy_ids, replica_ids
 from gitmesh.core.resolve.bindings import Binding
+from gitmesh.core.resolve.checks.routes import route_options
 from gitmesh.core.resolve.connections import extra_destinations
 from gitmesh.core.resolve.registries import registry_hosts
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.core.resolve.routes import route_options
 from gitmesh.core.resolve.service_calls import service_calls
 
 Model = TypeVar("Model", bound=Struct)

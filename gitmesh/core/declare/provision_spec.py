@@ -48,10 +48,10 @@ from gitmesh.core.resolve.bindings import (
     Binding,
     consumer_identity,
 )
+from gitmesh.core.resolve.checks.replica_routes import health_paths
 from gitmesh.core.resolve.connection_limits import connection_limit
 from gitmesh.core.resolve.fields import as_text
 from gitmesh.core.resolve.hosted_servers import hosted_server
-from gitmesh.core.resolve.replica_routes import health_paths
 from gitmesh.core.resolve.resolver import Resolution
 
 

@@ -28,11 +28,11 @@ from gitmesh.core.model.route import (
     sign_in_requirement,
 )
 from gitmesh.core.resolve.bindings import Binding, consumer_identity
+from gitmesh.core.resolve.checks.routes import route_options
 from gitmesh.core.resolve.edge_certificates import certificate_source
 from gitmesh.core.resolve.fields import FieldReader
 from gitmesh.core.resolve.replicas import view_of
 from gitmesh.core.resolve.resolution_draft import ReplicaBindings
-from gitmesh.core.resolve.routes import route_options
 
 
 def declared_asks(reader: FieldReader, client: Binding) -> dict[str, Json]:

@@ -15,7 +15,7 @@ PREFIX = 22
 KEY = r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]="
 _ENDPOINT = re.compile(r"([A-Za-z0-9][A-Za-z0-9.-]{0,252}|\[[0-9A-Fa-f:]{2,39}\]):([1-9][0-9]{0,4})")
 _POOLS = tuple(map(IPv4Network, ("10.213.0.0/16", "172.27.0.0/16", "192.168.176.0/20")))
-"""These avoid podman's default subnets and those of `host.runtimes.subnets`."""
+"""These avoid podman's default subnets and those of `host.runtimes.podman.subnets`."""
 PRIVATE_NETWORKS = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10")))
 
 

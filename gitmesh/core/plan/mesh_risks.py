@@ -21,7 +21,7 @@ from gitmesh.core.plan.review import ValueChange
 from gitmesh.core.plan.risks import PlanRisk, RiskKind
 from gitmesh.core.plan.service_sides import ServiceSide, ServiceSides
 from gitmesh.core.resolve import backups
-from gitmesh.core.resolve.checks import STRICT_CHECKS
+from gitmesh.core.resolve.checks.run_checks import STRICT_CHECKS
 from gitmesh.core.resolve.final_points import missing_servers
 from gitmesh.core.resolve.resolver import Resolution
 

@@ -13,9 +13,9 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.replicas import assignment_nodes
 from gitmesh.core.resolve.bindings import Binding, format_bound_ports
-from gitmesh.core.resolve.replica_routes import edges_without_public
+from gitmesh.core.resolve.checks.replica_routes import edges_without_public
+from gitmesh.core.resolve.checks.routes import route_options
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.core.resolve.routes import route_options
 
 
 class PublicKind(StrEnum):

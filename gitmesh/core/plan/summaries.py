@@ -24,9 +24,9 @@ from gitmesh.core.plan.consequences import (
 from gitmesh.core.plan.requirement_values import chosen_asks, operator_facts
 from gitmesh.core.plan.service_sides import ServiceSide, ServiceSides
 from gitmesh.core.resolve.bindings import Binding
+from gitmesh.core.resolve.checks.lead_only import duplicated_workers
 from gitmesh.core.resolve.connection_limits import connection_limit
 from gitmesh.core.resolve.fields import FieldReader
-from gitmesh.core.resolve.lead_only import duplicated_workers
 
 
 class ServiceChange(StrEnum):

@@ -1,1 +1,1 @@
-"""Resolve a commit and its record into bindings or refusals. Start with `resolver`, then `checks`."""
+"""Resolve a commit and its record into bindings or refusals. Start with `resolver`."""

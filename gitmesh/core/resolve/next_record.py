@@ -39,6 +39,7 @@ from gitmesh.core.resolve.bindings import (
     consumer_identity,
     waits_on_provider,
 )
+from gitmesh.core.resolve.checks.mass_removal import used_allowances
 from gitmesh.core.resolve.data_folders import with_folders
 from gitmesh.core.resolve.fields import FieldReader
 from gitmesh.core.resolve.final_points import with_final_points
@@ -46,7 +47,6 @@ from gitmesh.core.resolve.fixed_secrets import generation_settings
 from gitmesh.core.resolve.former_edges import with_former_edges
 from gitmesh.core.resolve.kept_images import with_kept_images
 from gitmesh.core.resolve.last_deploy import LastDeploy
-from gitmesh.core.resolve.mass_removal import used_allowances
 from gitmesh.core.resolve.node_renames import renamed_nodes
 from gitmesh.core.resolve.ports import with_copy_ports, with_former_ports
 from gitmesh.core.resolve.release_images import with_release_images

@@ -24,12 +24,12 @@ from gitmesh.core.resolve.bindings import (
     Binding,
     ResolvedSecret,
 )
-from gitmesh.core.resolve.checks import run_checks
+from gitmesh.core.resolve.checks.previews import with_close_fix, without_inherited_refusals
+from gitmesh.core.resolve.checks.run_checks import run_checks
 from gitmesh.core.resolve.fields import FieldReader
 from gitmesh.core.resolve.kept_images import bind_kept_images
 from gitmesh.core.resolve.last_deploy import LastDeploy, match_last_deploy
 from gitmesh.core.resolve.next_record import NextRecord, build_next_record
-from gitmesh.core.resolve.previews import with_close_fix, without_inherited_refusals
 from gitmesh.core.resolve.registries import registry_credentials
 from gitmesh.core.resolve.resolution_draft import ReplicaBindings, ResolutionDraft
 from gitmesh.core.resolve.spread import merge_spread_refusals

@@ -36,8 +36,8 @@ from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.model.replicas import copy_ids, replica_ids
 from gitmesh.core.model.transfer import Endpoint, Part, Participant, Storage, Transfer, restore_id
 from gitmesh.core.resolve.backups import BUCKET, dumped_requirements, is_application
+from gitmesh.core.resolve.checks.transfer_checks import point_owner, requested_data, transfer_pending_refusal
 from gitmesh.core.resolve.data_copies import assignments_by_identity
-from gitmesh.core.resolve.transfer_checks import point_owner, requested_data, transfer_pending_refusal
 from gitmesh.core.resolve.upgrades import VersionChange, image_data_versions, version_changes
 
 

@@ -8,7 +8,7 @@ from importlib import import_module
 from gitmesh.host.adapters.base import Adapter, NoAdapterError
 
 ADAPTERS: Mapping[str, str] = {
-    "edge": "edge:CaddyEdge",
+    "edge": "edge.adapter:CaddyEdge",
     "exec": "exec:Exec",
     "mariadb": "mariadb:MariaDB",
     "postgres": "postgres:Postgres",

@@ -25,7 +25,7 @@ from gitmesh.host.apply.result import ApplyResult
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.runtimes.base import Runtime
-from gitmesh.host.runtimes.podman_state import MAX_PARALLEL_PROBES
+from gitmesh.host.runtimes.podman.state import MAX_PARALLEL_PROBES
 from gitmesh.host.runtimes.slots import declared_name
 
 

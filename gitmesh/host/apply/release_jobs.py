@@ -45,7 +45,7 @@ from gitmesh.host.node.release_ledger import (
 )
 from gitmesh.host.node.state import AppliedAssignment, StateStore
 from gitmesh.host.runtimes.base import Runtime
-from gitmesh.host.runtimes.release_runner import JobState, ReleaseRunner
+from gitmesh.host.runtimes.podman.release_runner import JobState, ReleaseRunner
 from gitmesh.host.runtimes.slots import in_slots
 
 _WAIT_SECONDS = 3

@@ -24,8 +24,8 @@ from gitmesh.host.node.programs import (
     unit_state,
 )
 from gitmesh.host.node.state import APPLIED, AppliedAssignment, StateStore
-from gitmesh.host.runtimes import manual_changes
-from gitmesh.host.runtimes.installed_units import unit_name_of_file
+from gitmesh.host.runtimes.podman import manual_changes
+from gitmesh.host.runtimes.podman.installed_units import unit_name_of_file
 from gitmesh.host.runtimes.units import ETC_UNITS
 
 _DROP_IN = f"{ETC_UNITS}/{{}}.d/gitmesh-fence.conf"

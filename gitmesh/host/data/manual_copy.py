@@ -36,7 +36,7 @@ from gitmesh.host.node.markers import (
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import AppliedAssignment
 from gitmesh.host.runtimes.data_versions import cluster_versions
-from gitmesh.host.runtimes.images import image_environment
+from gitmesh.host.runtimes.podman.images import image_environment
 
 
 def find_nested_copy(root: RootDir, location: str, marker: Marker) -> str | None:

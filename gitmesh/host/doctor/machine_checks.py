@@ -30,10 +30,10 @@ from gitmesh.host.node.ipv6 import PRINT_PUBLIC_ADDRESS, public_address_in
 from gitmesh.host.node.isolation import is_local_address
 from gitmesh.host.pull.manual_pull import last_manual_pull
 from gitmesh.host.pull.reporting.address_drift import address_drift
-from gitmesh.host.runtimes import podman_state
-from gitmesh.host.runtimes.dns import DnsFailure, failed_lookups
 from gitmesh.host.runtimes.dual_stack import any_needs_ipv6
 from gitmesh.host.runtimes.nat_rules import receives_ipv6
+from gitmesh.host.runtimes.podman import state as podman_state
+from gitmesh.host.runtimes.podman.dns import DnsFailure, failed_lookups
 from gitmesh.host.runtimes.slots import declared_name
 
 QUADLET_GENERATORS = tuple(

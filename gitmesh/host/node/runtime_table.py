@@ -39,8 +39,8 @@ def _has_quadlet(root: Path) -> bool:
 
 
 RUNTIMES: Mapping[str, RuntimeEntry] = {
-    "quadlet": RuntimeEntry("podman:with_quadlet", "podman_state:PodmanSnapshot", _has_quadlet),
-    "podman": RuntimeEntry("podman:with_services", "podman_state:PodmanSnapshot", has_podman),
+    "quadlet": RuntimeEntry("podman.runtime:with_quadlet", "podman.state:PodmanSnapshot", _has_quadlet),
+    "podman": RuntimeEntry("podman.runtime:with_services", "podman.state:PodmanSnapshot", has_podman),
     "files": RuntimeEntry("files:create", fits=lambda root: True),
 }
 """The runtimes by their name in node.yaml. The first match is used, so `files` must be last."""

@@ -35,10 +35,10 @@ from gitmesh.host.runtimes import init_job_rerun, job_condition, job_results, st
 from gitmesh.host.runtimes.base import FILES, SECRETS
 from gitmesh.host.runtimes.dual_stack import release_forwarding
 from gitmesh.host.runtimes.guard.install import remove_guard
-from gitmesh.host.runtimes.images import remove_all_images
-from gitmesh.host.runtimes.installed_units import unit_files, unit_name_of_file
-from gitmesh.host.runtimes.leftover_secrets import remove_podman_secrets
-from gitmesh.host.runtimes.manual_changes import LEAVE_JOURNAL_TAG
+from gitmesh.host.runtimes.podman.images import remove_all_images
+from gitmesh.host.runtimes.podman.installed_units import unit_files, unit_name_of_file
+from gitmesh.host.runtimes.podman.leftover_secrets import remove_podman_secrets
+from gitmesh.host.runtimes.podman.manual_changes import LEAVE_JOURNAL_TAG
 from gitmesh.host.runtimes.relay_unit import install_relay
 from gitmesh.host.runtimes.units import BOOT_SERVICE, ETC_UNITS, UNITS
 from gitmesh.trust.declaration_bytes import read_declaration
@@ -234,7 +234,7 @@ def _end_continuous_backups(root: RootDir, warn: Callable[[str], None]) -> None:
     """Drop the replication slots while their servers still run, because nothing would advance them."""
     if not root.entries(LOG_TARGETS):
         return
-    from gitmesh.host.backup.wal_server import release_all_slots  # lazy: it loads the database driver
+    from gitmesh.host.backup.wal.server import release_all_slots  # lazy: it loads the database driver
 
     if has_systemd(root.path):
         run("systemctl", "stop", f"{LOG_UNIT_PREFIX}*.timer", f"{LOG_UNIT_PREFIX}*.service", *BACKUP_UNITS)

@@ -14,7 +14,7 @@ from gitmesh.host.node.isolation import confine_network
 from gitmesh.host.node.runtime_table import RUNTIMES, detect_runtime
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.providers.backends import backend_of, is_same_backend
-from gitmesh.host.runtimes.container_usage import container_usage
+from gitmesh.host.runtimes.podman.container_usage import container_usage
 
 
 def measure_node(installed: Installation, declaration: Declaration, now: int) -> NodeUsage:

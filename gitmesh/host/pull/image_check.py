@@ -14,7 +14,7 @@ from gitmesh.host.node.home import HOME
 from gitmesh.host.node.programs import ContainerError, has_systemd, run
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import PullResult
-from gitmesh.host.runtimes.download import inherited_environment
+from gitmesh.host.runtimes.podman.download import inherited_environment
 
 STATE_FILE = f"{HOME}/image-check.json"
 INTERVAL_SECONDS = 7 * 86400

@@ -43,8 +43,8 @@ from gitmesh.host.pull.steps.provide import provide
 from gitmesh.host.pull.steps.report import StepResults, report, report_full_disk
 from gitmesh.host.pull.steps.verify import VerifyResult, verify
 from gitmesh.host.pull.unfinished_work import update_watch
-from gitmesh.host.runtimes.foreign_containers import list_local_containers
-from gitmesh.host.runtimes.takeover import allow_takeover
+from gitmesh.host.runtimes.podman.foreign_containers import list_local_containers
+from gitmesh.host.runtimes.podman.takeover import allow_takeover
 from gitmesh.vault.idle import IDLE_RUN, SETTLED_NODES
 
 

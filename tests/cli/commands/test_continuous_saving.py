@@ -17,8 +17,8 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.backup.restic import Repository
 from gitmesh.host.backup.state import BackupTask
-from gitmesh.host.backup.wal_server import release_all_slots
-from gitmesh.host.backup.wal_state import load_target, uploaded_servers
+from gitmesh.host.backup.wal.server import release_all_slots
+from gitmesh.host.backup.wal.state import load_target, uploaded_servers
 from gitmesh.host.node.data_lock import FENCES
 from gitmesh.host.pull.backups import log_uploaders
 from gitmesh.host.pull.backups.log_backup import LogBackup

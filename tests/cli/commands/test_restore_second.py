@@ -15,7 +15,7 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.condition import Reason, Severity
 from gitmesh.core.model.wal import LogSpan, LogState, LogStatus
 from gitmesh.host.adapters.postgres_session import PostgresSession
-from gitmesh.host.backup import replay
+from gitmesh.host.backup.wal import replay
 from gitmesh.host.pull.backups import log_uploaders
 from gitmesh.host.pull.backups.application_backup import ApplicationBackup
 from gitmesh.host.pull.backups.log_backup import LogBackup

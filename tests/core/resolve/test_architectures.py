@@ -6,7 +6,7 @@ from gitmesh.core.model.format_versions import V0_6, V0_7
 from gitmesh.core.model.record import EMPTY, to_json
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import Storage
-from gitmesh.core.resolve.architecture_checks import foreign_postgres_servers
+from gitmesh.core.resolve.checks.architecture_checks import foreign_postgres_servers
 from gitmesh.trust.keys import SigningKey
 from tests.core.commit_sequence import resolve_next
 from tests.core.data.histories import BASE

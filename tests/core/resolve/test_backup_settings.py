@@ -7,12 +7,12 @@ from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4, V0_5, V0_6
 from gitmesh.core.model.mesh import Job
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
-from gitmesh.core.resolve.backup_checks import (
+from gitmesh.core.resolve.backups import why_no_log
+from gitmesh.core.resolve.checks.backup_checks import (
     backup_warnings,
     release_point_warnings,
     unpaused_replica_warnings,
 )
-from gitmesh.core.resolve.backups import why_no_log
 from gitmesh.core.resolve.resolver import Resolution
 from tests.core.commit_sequence import MESH, resolve_next
 from tests.core.replicated import SHOP_MODULE, shop_mesh

@@ -10,8 +10,8 @@ from gitmesh import __version__
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.refusal import Code
+from gitmesh.core.resolve.checks.routes import leftover_port_warnings, podman_proxy_warnings
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.core.resolve.routes import leftover_port_warnings, podman_proxy_warnings
 from gitmesh.repo.load.mesh_file import check_mesh_file
 from tests.core.resolve.test_routes import base, codes, resolved
 

@@ -11,8 +11,8 @@ from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
+from gitmesh.core.resolve.checks.routes import uncovered_name_warnings
 from gitmesh.core.resolve.resolver import Resolution, resolve
-from gitmesh.core.resolve.routes import uncovered_name_warnings
 from gitmesh.repo.load.commit import load
 from tests.core.resolve.test_routes import assignment, base, codes, resolved
 from tests.template import bundled_module

@@ -6,7 +6,7 @@ import pytest
 
 from gitmesh.core.model.mesh import ProviderKind
 from gitmesh.core.model.refusal import Refusal
-from gitmesh.core.resolve.field_checks import check_readable
+from gitmesh.core.resolve.checks.field_checks import check_readable
 from gitmesh.core.resolve.fields import UnreadableFieldError
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load

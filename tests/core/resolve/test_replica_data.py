@@ -7,7 +7,7 @@ import pytest
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.refusal import Code
-from gitmesh.core.resolve.mass_removal import removed_node_warnings
+from gitmesh.core.resolve.checks.mass_removal import removed_node_warnings
 from gitmesh.deploy.confirmed_facts import _has_no_jobs
 from gitmesh.fsops import RootDir
 from gitmesh.host.data.store import unknown_directories

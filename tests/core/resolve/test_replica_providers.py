@@ -16,7 +16,7 @@ from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.risks import RiskKind
-from gitmesh.core.resolve.redis_capacity import full_redis_warnings, ignored_exclusive_warnings
+from gitmesh.core.resolve.checks.redis_capacity import full_redis_warnings, ignored_exclusive_warnings
 from tests.cases.support import mesh_files
 from tests.core.replicated import SHOP, SHOP_MODULE, accepted, declared_specs, shop_file, shop_mesh
 from tests.core.resolve.support import BASE_CASE, resolved

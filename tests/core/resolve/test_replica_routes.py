@@ -29,10 +29,10 @@ from gitmesh.core.plan.availability import Availability
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.public_changes import PublicKind, public_changes
 from gitmesh.core.plan.risks import RiskKind
-from gitmesh.core.resolve.replica_routes import replica_route_warnings
+from gitmesh.core.resolve.checks.replica_routes import replica_route_warnings
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.fsops import RootDir
-from gitmesh.host.adapters.edge_site import build_route
+from gitmesh.host.adapters.edge.site import build_route
 from gitmesh.host.node.port_probe import Reply
 from gitmesh.host.providers.backends import backend_of, declared_consumer
 from gitmesh.host.pull import running_edge

@@ -13,7 +13,7 @@ from gitmesh.core.model.record import from_json, to_json
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.replicas import all_copies, lead_of
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from gitmesh.core.resolve.replica_checks import private_server_warnings
+from gitmesh.core.resolve.checks.replica_checks import private_server_warnings
 from gitmesh.host.node.outbox import Outbox
 from gitmesh.host.providers.provision import ProvisionResult
 from gitmesh.host.pull.reporting.node_documents import answers_by_node

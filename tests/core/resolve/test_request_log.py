@@ -9,8 +9,8 @@ from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.request_log import REQUEST_LOG
+from gitmesh.core.resolve.checks.routes import request_log_warnings
 from gitmesh.core.resolve.resolver import resolve
-from gitmesh.core.resolve.routes import request_log_warnings
 from gitmesh.repo.load.commit import load
 from tests.core.resolve.test_edge_api import template
 

@@ -8,8 +8,8 @@ from gitmesh.core.definition.provides import provision_warnings
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import TransferPhase, TransferProgress
+from gitmesh.core.resolve.checks.resource_name_checks import resource_name_warnings
 from gitmesh.core.resolve.resolver import resolve
-from gitmesh.core.resolve.resource_name_checks import resource_name_warnings
 from gitmesh.repo.load.commit import load
 from tests.cases.support import mesh_files
 from tests.core.commit_sequence import (

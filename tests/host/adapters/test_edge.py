@@ -28,9 +28,9 @@ from gitmesh.assets import asset
 from gitmesh.core.model.declaration import AssignmentSpec, ConsumerSpec, Declaration, ProvisionSpec
 from gitmesh.core.model.route import SERVICE_STOPPED
 from gitmesh.host.adapters.base import Backend, Consumer, NotReadyError, RejectedError
-from gitmesh.host.adapters.edge import CaddyEdge
-from gitmesh.host.adapters.edge_routes import route_owners, with_routes
-from gitmesh.host.adapters.edge_site import build_route
+from gitmesh.host.adapters.edge.adapter import CaddyEdge
+from gitmesh.host.adapters.edge.routes import route_owners, with_routes
+from gitmesh.host.adapters.edge.site import build_route
 from gitmesh.host.node.consumers import ServedConsumers
 from gitmesh.host.providers.deprovision import Deprovisioner
 from gitmesh.host.providers.provision import PreviousProvision, provide

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.route import HEALTH_PATHS, START_FIRST_PORTS
 from gitmesh.host.adapters.base import Consumer, RejectedError
-from gitmesh.host.adapters.edge_site import build_route
+from gitmesh.host.adapters.edge.site import build_route
 from gitmesh.trust.documents import Deploy
 from tests.host.adapters.edge_copies import HEALTH, Copy, wait_until
 from tests.host.adapters.test_edge_options import SESSION, Edge, edge

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import ConsumerSpec
 from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE
-from gitmesh.host.adapters.edge import CaddyEdge
-from gitmesh.host.adapters.edge_expiry import expiring_certificates
+from gitmesh.host.adapters.edge.adapter import CaddyEdge
+from gitmesh.host.adapters.edge.expiry import expiring_certificates
 from tests.apps.wait import wait_until
 from tests.certificates import self_signed
 from tests.host.server_benches import EdgeBench

@@ -15,8 +15,8 @@ from http.client import HTTPConnection, parse_headers
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.host.adapters import edge_site
-from gitmesh.host.runtimes.port_forwarding import reset_stranded_connections
+from gitmesh.host.adapters.edge import site as edge_site
+from gitmesh.host.runtimes.podman.port_forwarding import reset_stranded_connections
 from tests.host.adapters.test_edge import admin_request
 from tests.host.server_benches import EdgeBench
 from tests.host.servers import ADDRESS, caddy_in, free_port, newer_caddy_in

@@ -18,10 +18,10 @@ from gitmesh.core.model.behind_proxy import BEHIND_PROXY
 from gitmesh.core.model.relay import RELAYED_BY
 from gitmesh.core.model.request_log import PROBE_AGENT, REQUEST_LOG, REQUEST_LOG_FOLDER
 from gitmesh.fsops import RootDir
-from gitmesh.host.adapters import edge_log
 from gitmesh.host.adapters.base import Backend
-from gitmesh.host.adapters.edge import CaddyEdge
-from gitmesh.host.adapters.edge_requests import RequestLog
+from gitmesh.host.adapters.edge import log as edge_log
+from gitmesh.host.adapters.edge.adapter import CaddyEdge
+from gitmesh.host.adapters.edge.requests import RequestLog
 from gitmesh.host.fill.redact import redact_lines
 from tests.host.adapters.test_edge_options import SESSION, Echo, Edge, SignIn
 from tests.host.server_benches import EdgeBench
@@ -159,7 +159,7 @@ def test_admin_calls_are_silenced_only_by_a_reload_that_is_needed(edge, monkeypa
 
     app, other = edge.route("app"), edge.route("other")
     with monkeypatch.context() as earlier_release:
-        earlier_release.setattr("gitmesh.host.adapters.edge.with_quiet_admin", lambda config: config)
+        earlier_release.setattr("gitmesh.host.adapters.edge.adapter.with_quiet_admin", lambda config: config)
         reloads(edge, app)
     before = calls()
     assert reloads(edge, app) == 0 and calls() > before

@@ -20,10 +20,10 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.behind_proxy import PROBE_HEADER, PROBE_OK
 from gitmesh.core.model.declaration import ConsumerSpec
-from gitmesh.host.adapters import edge_expiry
 from gitmesh.host.adapters.base import Consumer, RejectedError
-from gitmesh.host.adapters.edge import CaddyEdge
-from gitmesh.host.adapters.edge_expiry import expiring_certificates
+from gitmesh.host.adapters.edge import expiry as edge_expiry
+from gitmesh.host.adapters.edge.adapter import CaddyEdge
+from gitmesh.host.adapters.edge.expiry import expiring_certificates
 from tests.certificates import self_signed
 from tests.host.adapters.test_edge import admin_request
 from tests.host.server_benches import EdgeBench
@@ -164,7 +164,7 @@ def test_only_protected_routes_fail_without_the_sign_in_server(edge: Edge) -> No
 
 
 def test_only_a_probe_learns_that_the_edge_answered(edge: Edge, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("gitmesh.host.adapters.edge_site.HOLD_SECONDS", 0)
+    monkeypatch.setattr("gitmesh.host.adapters.edge.site.HOLD_SECONDS", 0)
     edge.publish(
         edge.route("open"),
         edge.route("members", sign_in=True),

@@ -18,8 +18,8 @@ from msgspec.structs import replace
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY
 from gitmesh.core.model.edge_peers import EDGE_PEERS, HEALTH_PATH, EdgePeer, EdgePeers
 from gitmesh.host.adapters.base import Backend, Consumer, NotReadyError
-from gitmesh.host.adapters.edge import CaddyEdge
-from gitmesh.host.adapters.edge_routes import https_port
+from gitmesh.host.adapters.edge.adapter import CaddyEdge
+from gitmesh.host.adapters.edge.routes import https_port
 from tests.certificates import self_signed
 from tests.host.adapters.edge_copies import Copy, wait_until
 from tests.host.servers import ADDRESS, Server, caddy_backend, caddy_in, free_port, newer_caddy_in

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from gitmesh.app.nodes.proxy_setup import proxy_instructions
 from gitmesh.core.model.behind_proxy import PROBE_HEADER, PROBE_OK
 from gitmesh.host.adapters.base import Backend, Consumer
-from gitmesh.host.adapters.edge import CaddyEdge
+from gitmesh.host.adapters.edge.adapter import CaddyEdge
 from tests.certificates import self_signed
 from tests.host.adapters.test_edge_options import SESSION, Echo, Edge, SignIn
 from tests.host.server_benches import EdgeBench

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.relay import RELAYED_BY, RelaySpec
 from gitmesh.fsops import RootDir
-from gitmesh.host.adapters import edge_routes
+from gitmesh.host.adapters.edge import routes as edge_routes
 from gitmesh.host.runtimes.relay_unit import install_relay, relay_command
 from tests.host.adapters.test_edge_options import Echo, Edge, SignIn
 from tests.host.server_benches import EdgeBench

@@ -18,9 +18,10 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY
 from gitmesh.core.model.request_log import REQUEST_LOG
-from gitmesh.host.adapters import edge, edge_routes
 from gitmesh.host.adapters.base import Backend, NotReadyError, RejectedError
-from gitmesh.host.adapters.edge import CaddyEdge
+from gitmesh.host.adapters.edge import adapter as edge
+from gitmesh.host.adapters.edge import routes as edge_routes
+from gitmesh.host.adapters.edge.adapter import CaddyEdge
 from gitmesh.host.runtimes.listener_steering import steer_to_next_listeners
 from tests.host.adapters.test_edge import UNREACHABLE_CA
 from tests.host.server_benches import EdgeBench

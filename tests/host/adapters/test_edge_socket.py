@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.declaration import AssignmentSpec, ConsumerSpec, Declaration, ProvisionSpec
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import Backend, BackendDownError, RejectedError
-from gitmesh.host.adapters.edge import CaddyEdge
+from gitmesh.host.adapters.edge.adapter import CaddyEdge
 from gitmesh.host.node.consumers import ServedConsumers
 from gitmesh.host.node.markers import holds_anything
 from gitmesh.host.providers.deprovision import Deprovisioner

@@ -37,7 +37,7 @@ from gitmesh.host.node.data_lock import dump_lock
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.release_ledger import JobAttempt, forget_job_failures, record_restore
 from gitmesh.host.node.state import StateStore
-from gitmesh.host.runtimes.release_runner import JobState
+from gitmesh.host.runtimes.podman.release_runner import JobState
 from gitmesh.trust import canonical
 from tests.host.apply.converging_nodes import RollbackNode
 from tests.host.apply.test_rollback import mark_unhealthy

@@ -9,12 +9,13 @@ from pathlib import Path
 
 from gitmesh.core.model.backup import DAY, Manifest, Point
 from gitmesh.fsops import RootDir
-from gitmesh.host.backup import wal, wal_base
 from gitmesh.host.backup.points import expire_points, list_points
 from gitmesh.host.backup.restic import BackupStorage, Repository
 from gitmesh.host.backup.state import SCRATCH
 from gitmesh.host.backup.take import PointRequest, take_point
 from gitmesh.host.backup.verify import verify_point
+from gitmesh.host.backup.wal import base as wal_base
+from gitmesh.host.backup.wal import upload as wal
 from gitmesh.trust.secret import Secret
 from tests.host.backup.colliding_ids import colliding
 

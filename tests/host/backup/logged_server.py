@@ -14,10 +14,10 @@ from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.core.model.backup import BackupSettings
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.postgres_session import PostgresSession
-from gitmesh.host.backup import wal
-from gitmesh.host.backup.wal_base import take_base
-from gitmesh.host.backup.wal_state import LogTarget, load_progress, load_target, save_target
-from gitmesh.host.backup.wal_store import list_logs
+from gitmesh.host.backup.wal import upload as wal
+from gitmesh.host.backup.wal.base import take_base
+from gitmesh.host.backup.wal.state import LogTarget, load_progress, load_target, save_target
+from gitmesh.host.backup.wal.store import list_logs
 from gitmesh.host.node.home import ETC
 from gitmesh.trust.keys import SealingKey, write_key
 from gitmesh.trust.secret import Secret

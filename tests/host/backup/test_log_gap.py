@@ -8,7 +8,7 @@ import pytest
 from gitmesh.core.model.backup import DAY
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.wal import SLOT
-from gitmesh.host.backup.wal_state import load_progress
+from gitmesh.host.backup.wal.state import load_progress
 from gitmesh.host.pull.backups.log_status import gap_conditions
 from tests.host.backup.logged_server import logged  # noqa: F401 - a fixture
 

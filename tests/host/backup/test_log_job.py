@@ -12,12 +12,14 @@ from gitmesh.core.model.backup import BackupStatus
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.wal import UNSAVED_SECONDS, LogSpan, LogState, log_identity
 from gitmesh.fsops import RootDir
-from gitmesh.host.backup import log_source, replay, wal, wal_base
 from gitmesh.host.backup.locks import lock_now
 from gitmesh.host.backup.restic import BackupCause, BackupError
 from gitmesh.host.backup.state import BackupTask, SetState, TaskFailure, save_state
-from gitmesh.host.backup.wal_base import take_base
-from gitmesh.host.backup.wal_state import (
+from gitmesh.host.backup.wal import base as wal_base
+from gitmesh.host.backup.wal import log_source, replay
+from gitmesh.host.backup.wal import upload as wal
+from gitmesh.host.backup.wal.base import take_base
+from gitmesh.host.backup.wal.state import (
     LogProgress,
     progress_folder,
     save_progress,

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.core.model.transfer import LogSelection
 from gitmesh.core.model.wal import LogBase, LogSnapshot
-from gitmesh.host.backup import log_source, replay
-from gitmesh.host.backup.replay import ReplayError, replayed_server
 from gitmesh.host.backup.restic import BackupCause, BackupError
+from gitmesh.host.backup.wal import log_source, replay
+from gitmesh.host.backup.wal.replay import ReplayError, replayed_server
 from gitmesh.host.data.drivers.postgres_load import Psql
 from tests.host.backup.logged_server import logged_server, next_second
 from tests.host.backup.replay_containers import replay_containers

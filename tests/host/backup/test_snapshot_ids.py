@@ -12,13 +12,13 @@ from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.core.model.transfer import LogSelection
 from gitmesh.core.model.wal import restorable_spans, select_history
 from gitmesh.fsops import RootDir
-from gitmesh.host.backup.log_source import LogSource
 from gitmesh.host.backup.mesh_repository import download_archive
 from gitmesh.host.backup.point_reader import PointReader
 from gitmesh.host.backup.point_source import PointSource
 from gitmesh.host.backup.points import list_points, open_point
-from gitmesh.host.backup.replay import replayed_server
 from gitmesh.host.backup.restic import BackupError, Repository
+from gitmesh.host.backup.wal.log_source import LogSource
+from gitmesh.host.backup.wal.replay import replayed_server
 from gitmesh.host.data.drivers.postgres_load import Psql
 from gitmesh.vault.mesh_archive import BUNDLE, MANIFEST
 from tests.host.backup import either_release as either

@@ -30,11 +30,14 @@ from gitmesh.core.model.wal import (
     select_history,
 )
 from gitmesh.fsops import RootDir
-from gitmesh.host.backup import restic, wal, wal_base, wal_server
-from gitmesh.host.backup.replay import replayed_server
+from gitmesh.host.backup import restic
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
-from gitmesh.host.backup.wal_state import progress_folder, save_target
-from gitmesh.host.backup.wal_store import expire_logs, list_logs
+from gitmesh.host.backup.wal import base as wal_base
+from gitmesh.host.backup.wal import server as wal_server
+from gitmesh.host.backup.wal import upload as wal
+from gitmesh.host.backup.wal.replay import replayed_server
+from gitmesh.host.backup.wal.state import progress_folder, save_target
+from gitmesh.host.backup.wal.store import expire_logs, list_logs
 from gitmesh.host.data.drivers.postgres_load import Psql
 from gitmesh.host.node.log_idle import is_log_idle
 from gitmesh.host.pull.backups import log_uploaders

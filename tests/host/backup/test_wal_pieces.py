@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.core.model.wal import PIECES, select_history
-from gitmesh.host.backup.replay import replayed_server
-from gitmesh.host.backup.wal_state import save_target
+from gitmesh.host.backup.wal.replay import replayed_server
+from gitmesh.host.backup.wal.state import save_target
 from gitmesh.host.data.drivers.postgres_load import Psql
 from tests.host.backup.logged_server import logged_server, next_second
 from tests.host.backup.replay_containers import replay_containers

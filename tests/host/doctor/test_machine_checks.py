@@ -16,7 +16,7 @@ from gitmesh.host.doctor.machine_checks import CHECKS, with_usable_command
 from gitmesh.host.node.enrolment import install_units
 from gitmesh.host.node.home import SERVICE, TIMER, UNITS
 from gitmesh.host.pull.pull_result import PullResult
-from gitmesh.host.runtimes import podman_state
+from gitmesh.host.runtimes.podman import state as podman_state
 from tests.host.settled_mesh import copy_of
 from tests.world import World
 

@@ -20,8 +20,8 @@ from gitmesh.host.pull.node_rollout import NodeHolds, proven_here, with_current_
 from gitmesh.host.pull.reporting.conditions import apply_conditions
 from gitmesh.host.pull.steps import apply
 from gitmesh.host.runtimes.base import FILES
-from gitmesh.host.runtimes.podman import PodmanRuntime
-from gitmesh.host.runtimes.release_runner import JobState, SystemdReleaseRunner
+from gitmesh.host.runtimes.podman.release_runner import JobState, SystemdReleaseRunner
+from gitmesh.host.runtimes.podman.runtime import PodmanRuntime
 from gitmesh.host.runtimes.units import UNITS
 from gitmesh.trust.rollout_state import encode_rollouts
 from tests.host.runtimes.booted.full_declaration import ADDRESS, MESH, box

@@ -16,7 +16,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.runtimes.base import hosts_path
-from gitmesh.host.runtimes.podman import with_quadlet
+from gitmesh.host.runtimes.podman.runtime import with_quadlet
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.documents import node_ref, shard_ref
 from gitmesh.trust.errors import VerificationReason

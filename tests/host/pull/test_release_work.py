@@ -18,8 +18,8 @@ from gitmesh.host.node.state import StateStore
 from gitmesh.host.pull.steps import apply
 from gitmesh.host.runtimes.guard.script import BRIDGES
 from gitmesh.host.runtimes.nat_rules import GUARD_TABLE
-from gitmesh.host.runtimes.podman import CANDIDATE_WAIT_SECONDS, DRAIN_WAIT_SECONDS
-from gitmesh.host.runtimes.release_runner import SystemdReleaseRunner
+from gitmesh.host.runtimes.podman.release_runner import SystemdReleaseRunner
+from gitmesh.host.runtimes.podman.runtime import CANDIDATE_WAIT_SECONDS, DRAIN_WAIT_SECONDS
 from tests.host.runtimes.booted.full_declaration import ADDRESS, MESH, box
 from tests.host.runtimes.scripted_machine import GUARD, RELOAD, SWITCH, ScriptedMachine
 

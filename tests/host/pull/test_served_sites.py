@@ -20,7 +20,7 @@ from gitmesh.core.model.health import HttpCheck
 from gitmesh.host.pull.steps import apply
 from gitmesh.host.runtimes.container_probe import probe_site
 from gitmesh.host.runtimes.files import FilesRuntime
-from gitmesh.host.runtimes.health_prober import HealthProber
+from gitmesh.host.runtimes.podman.health_prober import HealthProber
 from tests.cli.mesh_setup import gitmesh
 from tests.world import World
 

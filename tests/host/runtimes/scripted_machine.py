@@ -17,10 +17,12 @@ import pytest
 from gitmesh.core.model.health import Health, HealthState, PageResponse
 from gitmesh.fsops import RootDir
 from gitmesh.host.node import polling, programs
-from gitmesh.host.runtimes import health_prober, podman_state, traffic_switch
+from gitmesh.host.runtimes import traffic_switch
 from gitmesh.host.runtimes.guard import install
 from gitmesh.host.runtimes.guard.script import BRIDGES, LISTING
 from gitmesh.host.runtimes.nat_rules import GUARD_TABLE
+from gitmesh.host.runtimes.podman import health_prober
+from gitmesh.host.runtimes.podman import state as podman_state
 from gitmesh.host.runtimes.units import QUADLETS, UNITS
 
 NETWORK, ADDRESS = "hellas.app", "10.89.0.2"
@@ -46,7 +48,7 @@ class ScriptedMachine:
         monkeypatch.setattr("shutil.which", lambda name: name)
         monkeypatch.setattr(install, "has_systemd", lambda _: True)
         monkeypatch.setattr(podman_state, "has_name_server", lambda: False)
-        monkeypatch.setattr("gitmesh.host.runtimes.podman.firewall_drops", lambda *_: ())
+        monkeypatch.setattr("gitmesh.host.runtimes.podman.runtime.firewall_drops", lambda *_: ())
         monkeypatch.setattr(health_prober, "probe", self._probe)
         monkeypatch.setattr(health_prober, "probe_site", lambda *_, **__: PageResponse(200))
         monkeypatch.setattr(

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, Declaration
-from gitmesh.host.runtimes.container_usage import absent_containers, measure_running
-from gitmesh.host.runtimes.podman_state import PodmanContainer, UnitState
-from gitmesh.host.runtimes.process_usage import KernelUsage
+from gitmesh.host.runtimes.podman.container_usage import absent_containers, measure_running
+from gitmesh.host.runtimes.podman.process_usage import KernelUsage
+from gitmesh.host.runtimes.podman.state import PodmanContainer, UnitState
 
 ID = "c0ffee" * 10
 OWN = f"system.slice/hellas.shop.web.service/libpod-payload-{ID}"

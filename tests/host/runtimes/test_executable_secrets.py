@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.host.fill.holes import fill
-from gitmesh.host.runtimes import mounts
 from gitmesh.host.runtimes.base import SECRETS
+from gitmesh.host.runtimes.podman import mounts
 from gitmesh.host.runtimes.run_options import build_run_options
 from tests.host.containers import Podman
 from tests.host.sample_declaration import DECLARATION, VALUES

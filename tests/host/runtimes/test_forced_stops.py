@@ -5,8 +5,8 @@ import time
 import pytest
 
 from gitmesh.fsops import RootDir
-from gitmesh.host.runtimes import forced_stops
-from gitmesh.host.runtimes.forced_stops import kill_notes, recording_kill
+from gitmesh.host.runtimes.podman import forced_stops
+from gitmesh.host.runtimes.podman.forced_stops import kill_notes, recording_kill
 
 pytestmark = pytest.mark.real
 ID = "shop@athens"

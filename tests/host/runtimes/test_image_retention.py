@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Values
-from gitmesh.host.runtimes import images
+from gitmesh.host.runtimes.podman import images
 from tests.host.sample_declaration import DECLARATION
 
 

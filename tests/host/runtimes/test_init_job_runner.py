@@ -6,8 +6,8 @@ import pytest
 
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.home import HOME
-from gitmesh.host.runtimes import init_job_runner
 from gitmesh.host.runtimes.job_results import failure_result
+from gitmesh.host.runtimes.podman import init_job_runner
 
 INIT, FREQUENT = "hellas.lego.obtain.job.service", "hellas.lego.renew.job.service"
 

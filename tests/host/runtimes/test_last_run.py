@@ -8,7 +8,7 @@ from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, Declar
 from gitmesh.core.model.error_excerpt import OMITTED
 from gitmesh.host.fill.redact import MASK, redact_lines
 from gitmesh.host.runtimes import last_run
-from gitmesh.host.runtimes.health_prober import HealthProber
+from gitmesh.host.runtimes.podman.health_prober import HealthProber
 from gitmesh.trust.secret import Secret
 from tests.host.runtimes.journal_entries import journal_of, writes
 from tests.host.runtimes.test_restart_log import START, exits

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from gitmesh.core.model.declaration import SecretHole, SecretSpec, TextWithHoles
 from gitmesh.host.fill.holes import fill
 from gitmesh.host.fill.result import FilledAssignment
-from gitmesh.host.runtimes import leftover_secrets
 from gitmesh.host.runtimes.base import SECRETS, container_files
 from gitmesh.host.runtimes.job_units import release_service_text
+from gitmesh.host.runtimes.podman import leftover_secrets
 from gitmesh.host.runtimes.podman_secrets import MARKERS
 from gitmesh.host.runtimes.units import PODMAN, MeshOwner, assignment_units, render_quadlet, render_service
 from tests.host.containers import Podman

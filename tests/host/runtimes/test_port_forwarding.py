@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 
 from gitmesh.host.node.port_probe import Reply
-from gitmesh.host.runtimes.port_forwarding import blocked_ports
+from gitmesh.host.runtimes.podman.port_forwarding import blocked_ports
 
 
 def test_port_that_opens_after_first_probe_is_not_blocked() -> None:

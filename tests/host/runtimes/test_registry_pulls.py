@@ -10,7 +10,7 @@ from gitmesh.core.model.declaration import RegistrySpec
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.node.programs import ContainerError
-from gitmesh.host.runtimes import download, images
+from gitmesh.host.runtimes.podman import download, images
 from gitmesh.images import registry
 from gitmesh.trust.secret import Secret
 from tests.host.sample_declaration import DECLARATION

@@ -2,8 +2,9 @@
 
 from gitmesh.core.model.frozen_text import EXIT_PREFIX
 from gitmesh.core.model.restarts import Ending
-from gitmesh.host.runtimes import last_run, restart_log
-from gitmesh.host.runtimes.restart_log import restarts_from_journal
+from gitmesh.host.runtimes import last_run
+from gitmesh.host.runtimes.podman import restart_log
+from gitmesh.host.runtimes.podman.restart_log import restarts_from_journal
 
 
 def systemd(message_id, at=0, **fields):

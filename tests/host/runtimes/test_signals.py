@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from gitmesh.host.node.programs import ContainerError
-from gitmesh.host.runtimes.signals import send_signal
+from gitmesh.host.runtimes.podman.signals import send_signal
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull.reporting import to_format1
 from gitmesh.host.pull.reporting.conditions import apply_conditions, merge_errors
 from gitmesh.host.pull.steps import provide
-from gitmesh.host.runtimes import foreign_containers
+from gitmesh.host.runtimes.podman import foreign_containers
 from tests.host.sample_declaration import DECLARATION, STORE, VALUES
 
 pytestmark = pytest.mark.rule("E6", "G10")

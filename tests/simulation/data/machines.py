@@ -22,8 +22,9 @@ from msgspec.structs import replace
 from gitmesh import __version__
 from gitmesh.app.demo import postgres
 from gitmesh.fsops import RootDir
-from gitmesh.host.backup import wal, wal_base
-from gitmesh.host.backup.wal_state import load_target, uploaded_servers
+from gitmesh.host.backup.wal import base as wal_base
+from gitmesh.host.backup.wal import upload as wal
+from gitmesh.host.backup.wal.state import load_target, uploaded_servers
 from gitmesh.host.pull.backups import log_uploaders
 from gitmesh.host.pull.pipeline import pull
 from gitmesh.host.pull.pull_result import PullResult

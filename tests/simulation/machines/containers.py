@@ -12,7 +12,7 @@ from gitmesh.core.model.failed_run import RunOutput
 from gitmesh.core.model.health import Health, HealthState, PageResponse
 from gitmesh.host.pull.reporting.surroundings import Surroundings
 from gitmesh.host.runtimes.files import FilesRuntime
-from gitmesh.host.runtimes.release_runner import JobState
+from gitmesh.host.runtimes.podman.release_runner import JobState
 from tests.simulation.machines.clock import Clock
 from tests.simulation.oracle.truth import BAD_JOB, SLOW_JOB, SLOW_START, Container, Settings, Truth
 

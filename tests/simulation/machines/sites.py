@@ -97,9 +97,9 @@ def install_sites(patch: pytest.MonkeyPatch, caddy: Callable[[], Caddy], forge_p
     replacements = {
         "socket.create_connection": create_connection,
         "socket.getaddrinfo": getaddrinfo,
-        "gitmesh.host.adapters.edge._TLS_CONTEXT": SimpleNamespace(wrap_socket=wrap_socket),
-        "gitmesh.host.adapters.edge.CaddyEdge._request": request_admin,
-        "gitmesh.host.adapters.edge.CaddyEdge._process_id": lambda *_: None,
+        "gitmesh.host.adapters.edge.adapter._TLS_CONTEXT": SimpleNamespace(wrap_socket=wrap_socket),
+        "gitmesh.host.adapters.edge.adapter.CaddyEdge._request": request_admin,
+        "gitmesh.host.adapters.edge.adapter.CaddyEdge._process_id": lambda *_: None,
         "gitmesh.app.nodes.site.tls_context": lambda **_: None,
         "gitmesh.app.nodes.site.request_page": lambda _, name, *__, **___: caddy().answer_visitor(name),
     }

@@ -24,8 +24,8 @@ from gitmesh.host.node.markers import MARKER
 from gitmesh.host.node.programs import podman, run
 from gitmesh.host.runtimes.base import FILES, SECRETS, container_files, hosts_path, text_file
 from gitmesh.host.runtimes.data_versions import host_path_of
-from gitmesh.host.runtimes.images import image_environment
 from gitmesh.host.runtimes.ownership import ownership_from_images
+from gitmesh.host.runtimes.podman.images import image_environment
 from gitmesh.host.runtimes.postgres_upgrade import (
     NO_LIMIT,
     OLD_SOCKETS,

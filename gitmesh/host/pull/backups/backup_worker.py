@@ -28,7 +28,7 @@ from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps.fetch import last_accepted
 from gitmesh.host.pull.steps.verify import reopen
-from gitmesh.host.runtimes.download import inherited_environment
+from gitmesh.host.runtimes.podman.download import inherited_environment
 from gitmesh.trust.root import is_vault
 
 _PROGRESS_SECONDS = (5, 60)

@@ -20,11 +20,11 @@ from gitmesh.core.model.wal import (
 from gitmesh.host.backup.job import RESUMABLE_CAUSES, BackupJob
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
 from gitmesh.host.backup.state import VERIFY_SECONDS, BackupTask, state_file
-from gitmesh.host.backup.wal import OTHER_CLUSTER, uploader_of
-from gitmesh.host.backup.wal_base import take_base
-from gitmesh.host.backup.wal_server import holds_other_cluster
-from gitmesh.host.backup.wal_state import LogProgress, load_progress, load_target, restart_wait
-from gitmesh.host.backup.wal_store import expire_logs, list_logs, log_repository
+from gitmesh.host.backup.wal.base import take_base
+from gitmesh.host.backup.wal.server import holds_other_cluster
+from gitmesh.host.backup.wal.state import LogProgress, load_progress, load_target, restart_wait
+from gitmesh.host.backup.wal.store import expire_logs, list_logs, log_repository
+from gitmesh.host.backup.wal.upload import OTHER_CLUSTER, uploader_of
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.host.node.home import BusyError
@@ -134,7 +134,7 @@ class LogBackup(BackupJob):
 
     def _replay(self, now: int) -> None:
         """Prove that the newest history is whole, and that a server starts from it."""
-        from gitmesh.host.backup.replay import replayed_server  # most pulls replay nothing
+        from gitmesh.host.backup.wal.replay import replayed_server  # most pulls replay nothing
 
         if self.target is None or (last := load_progress(self.root, self.target).last) is None:
             return  # the server's status shows why

@@ -10,7 +10,7 @@ from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.wal import UNSAVED_SECONDS, LogState, LogStatus
 from gitmesh.host.backup.restic import BackupCause
 from gitmesh.host.backup.state import BackupTask
-from gitmesh.host.backup.wal_state import (
+from gitmesh.host.backup.wal.state import (
     end_wait,
     last_check,
     modified,

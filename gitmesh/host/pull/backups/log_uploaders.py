@@ -19,9 +19,8 @@ from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.wal import LogSpec, log_identity
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import Backend
-from gitmesh.host.backup.wal import UPLOAD_SECONDS, run_uploader
-from gitmesh.host.backup.wal_server import SERVER_ERRORS, admin_session, release_slot
-from gitmesh.host.backup.wal_state import (
+from gitmesh.host.backup.wal.server import SERVER_ERRORS, admin_session, release_slot
+from gitmesh.host.backup.wal.state import (
     LogTarget,
     load_progress,
     load_target,
@@ -30,13 +29,14 @@ from gitmesh.host.backup.wal_state import (
     target_folder,
     uploaded_servers,
 )
+from gitmesh.host.backup.wal.upload import UPLOAD_SECONDS, run_uploader
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.host.node.home import BACKUPS
 from gitmesh.host.node.log_idle import LOG_UNIT_PREFIX
 from gitmesh.host.node.programs import ContainerError, has_systemd, last_line, run, unit_state
 from gitmesh.host.providers.backends import backend_of
-from gitmesh.host.runtimes.download import inherited_environment
+from gitmesh.host.runtimes.podman.download import inherited_environment
 
 
 def maintain_uploaders(root: RootDir, bundle: OpenedBundle, healthy: Collection[str]) -> Iterator[Condition]:

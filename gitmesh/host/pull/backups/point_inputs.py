@@ -16,7 +16,7 @@ from gitmesh.host.node.home import BusyError
 from gitmesh.host.node.markers import folder_of, marker_in
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull.local_node import LocalNode
-from gitmesh.host.runtimes.images import fetch_image
+from gitmesh.host.runtimes.podman.images import fetch_image
 
 
 def checked_path(root: RootDir, mesh: str, spec: AssignmentSpec, name: str) -> str:

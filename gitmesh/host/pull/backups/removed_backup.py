@@ -15,7 +15,7 @@ from gitmesh.host.backup.points import list_points, repository_of
 from gitmesh.host.backup.restic import BackupError, Repository
 from gitmesh.host.backup.state import VERIFY_SECONDS, BackupTask
 from gitmesh.host.backup.verify import check_subset
-from gitmesh.host.backup.wal_store import expire_logs, log_repository
+from gitmesh.host.backup.wal.store import expire_logs, log_repository
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.home import BACKUPS
 from gitmesh.host.pull.local_node import LocalNode

@@ -87,7 +87,7 @@ def _with_certificates(
         spec = declaration.assignments[id_].provides[contract]
         backend = backend_of(declaration, id_, spec, applying={}, enter=None, root=node.root.path)
         if backend is not None and (id_, contract) in provided.inventories:
-            from gitmesh.host.adapters.edge_expiry import expiring_certificates  # lazy: only edges need it
+            from gitmesh.host.adapters.edge.expiry import expiring_certificates  # lazy: only edges need it
 
             automatic = None if is_due else {each.subject for each in before}
             current = expiring_certificates(id_, backend, spec.consumers, automatic)

@@ -32,7 +32,7 @@ from gitmesh.host.pull.reporting.surroundings import reaches_providers
 from gitmesh.host.pull.steps.admit import AdmitResult, earlier_bundles
 from gitmesh.host.runtimes.base import SECRETS, Runtime
 from gitmesh.host.runtimes.create import create_runtime
-from gitmesh.host.runtimes.release_runner import SystemdReleaseRunner
+from gitmesh.host.runtimes.podman.release_runner import SystemdReleaseRunner
 from gitmesh.trust.documents import ApplyFailure
 
 

@@ -35,8 +35,8 @@ from gitmesh.host.pull.reporting.transfer_reports import TransferObstacle, fetch
 from gitmesh.host.pull.steps.admit import AdmitResult
 from gitmesh.host.pull.steps.stopped_services import record_delivered_data, with_needed_servers
 from gitmesh.host.runtimes.create import create_runtime
-from gitmesh.host.runtimes.download import IMAGE_WAIT_SECONDS
-from gitmesh.host.runtimes.images import fetch_image
+from gitmesh.host.runtimes.podman.download import IMAGE_WAIT_SECONDS
+from gitmesh.host.runtimes.podman.images import fetch_image
 
 
 def hold(node: LocalNode, admitted: AdmitResult) -> AdmitResult:

@@ -34,7 +34,7 @@ from gitmesh.host.pull.running_edge import with_running_edge
 from gitmesh.host.pull.steps.admit import AdmitResult
 from gitmesh.host.pull.steps.apply import ApplyStepResult
 from gitmesh.host.runtimes.base import Runtime
-from gitmesh.host.runtimes.foreign_containers import list_local_containers
+from gitmesh.host.runtimes.podman.foreign_containers import list_local_containers
 from gitmesh.trust.documents import ApplyFailure, Confirm
 from gitmesh.trust.keys import raw_sealing_key
 from gitmesh.trust.seal import seal_issued

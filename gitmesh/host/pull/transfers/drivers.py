@@ -20,14 +20,14 @@ from gitmesh.host.pull.backups.point_inputs import await_image
 from gitmesh.host.pull.last_applied import last_applied
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.steps.admit import fill_allowed
-from gitmesh.host.runtimes.images import image_exists
+from gitmesh.host.runtimes.podman.images import image_exists
 
 
 def source_driver(node: LocalNode, bundle: OpenedBundle, context: PartContext) -> SourceDriver | None:
     """Return the driver that exports the part, or None if its target reads the data itself."""
     match context.part.source.kind:
         case Storage.POINT if log := context.part.source.log:
-            from gitmesh.host.backup.log_source import LogSource  # most pulls replay nothing
+            from gitmesh.host.backup.wal.log_source import LogSource  # most pulls replay nothing
 
             return LogSource(context, bundle, log, partial(await_image, node, bundle))
         case Storage.POINT:

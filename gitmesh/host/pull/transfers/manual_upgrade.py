@@ -50,9 +50,9 @@ from gitmesh.host.pull.steps.admit import admit, earlier_bundles
 from gitmesh.host.pull.steps.fetch import last_accepted
 from gitmesh.host.pull.steps.fill import fill
 from gitmesh.host.pull.steps.verify import reopen
-from gitmesh.host.runtimes import manual_changes
 from gitmesh.host.runtimes.create import create_runtime
-from gitmesh.host.runtimes.images import image_environment, image_exists
+from gitmesh.host.runtimes.podman import manual_changes
+from gitmesh.host.runtimes.podman.images import image_environment, image_exists
 from gitmesh.host.runtimes.postgres_upgrade import (
     check_dump,
 )

@@ -65,7 +65,7 @@ from gitmesh.host.pull.reporting.transfer_reports import (
 from gitmesh.host.pull.steps.fetch import last_accepted
 from gitmesh.host.pull.steps.verify import reopen
 from gitmesh.host.pull.transfers.drivers import source_driver, target_driver
-from gitmesh.host.runtimes.download import INHERITED_ENV_SUFFIXES
+from gitmesh.host.runtimes.podman.download import INHERITED_ENV_SUFFIXES
 from gitmesh.host.runtimes.units import description_lines
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.trust.keys import raw_sealing_key

@@ -15,9 +15,9 @@ from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.heartbeat import HEARTBEAT_SECONDS
 from gitmesh.core.model.node_warning import MEMORY_WARN_SECONDS, NodeWarning, WarningKind
 from gitmesh.fsops import RootDir
-from gitmesh.host.adapters import edge_expiry
 from gitmesh.host.adapters.base import Inventory
-from gitmesh.host.adapters.edge import CaddyEdge
+from gitmesh.host.adapters.edge import expiry as edge_expiry
+from gitmesh.host.adapters.edge.adapter import CaddyEdge
 from gitmesh.host.backup.locks import lock_now
 from gitmesh.host.node import warning_state
 from gitmesh.host.node.disks import mount_of

@@ -12,8 +12,8 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.apply.update import apply
 from gitmesh.host.fill.holes import SecretValue, Values, fill
 from gitmesh.host.runtimes.create import create_runtime
-from gitmesh.host.runtimes.foreign_containers import list_local_containers
-from gitmesh.host.runtimes.takeover import allow_takeover
+from gitmesh.host.runtimes.podman.foreign_containers import list_local_containers
+from gitmesh.host.runtimes.podman.takeover import allow_takeover
 from gitmesh.trust.secret import Secret
 
 

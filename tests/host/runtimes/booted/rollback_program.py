@@ -15,9 +15,9 @@ from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.fill.holes import SecretValue, Values, fill
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.pull.reporting.conditions import apply_conditions
-from gitmesh.host.runtimes import podman
 from gitmesh.host.runtimes.create import create_runtime
-from gitmesh.host.runtimes.release_runner import SystemdReleaseRunner
+from gitmesh.host.runtimes.podman import runtime as podman
+from gitmesh.host.runtimes.podman.release_runner import SystemdReleaseRunner
 from gitmesh.trust.secret import Secret
 
 

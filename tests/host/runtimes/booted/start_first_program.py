@@ -13,7 +13,7 @@ from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.fsops import RootDir
 from gitmesh.host.runtimes.guard.install import install_guard
-from gitmesh.host.runtimes.podman import PodmanRuntime
+from gitmesh.host.runtimes.podman.runtime import PodmanRuntime
 from tests.host.runtimes.booted import rollback_program
 
 

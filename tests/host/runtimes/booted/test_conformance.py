@@ -497,7 +497,7 @@ _LATER = """\
 from pathlib import Path
 from time import time
 from gitmesh.fsops import RootDir
-from gitmesh.host.runtimes.images import IMAGE_RETENTION_SECONDS, remove_unused_images
+from gitmesh.host.runtimes.podman.images import IMAGE_RETENTION_SECONDS, remove_unused_images
 with RootDir(Path("/")) as root:
     remove_unused_images(root, {}, int(time()) + IMAGE_RETENTION_SECONDS * int("LATER"))
 """

@@ -114,5 +114,7 @@ def test_key_follows_its_readers_and_leaves_no_copy(request: pytest.FixtureReque
     assert not copies(machine) and JOB not in sh(machine, "podman ps --all --format={{.Names}}")
 
     sh(machine, f"echo x | podman secret create gitmesh-{'0' * 32} -; echo x | podman secret create other -")
-    machine.python("-c", "from gitmesh.host.runtimes.leftover_secrets import *; remove_podman_secrets()")
+    machine.python(
+        "-c", "from gitmesh.host.runtimes.podman.leftover_secrets import *; remove_podman_secrets()"
+    )
     assert sh(machine, "podman secret ls --format={{.Name}}") == "other"

@@ -86,7 +86,7 @@ PULLS = """
 import time
 from pathlib import Path
 from gitmesh.fsops import RootDir
-from gitmesh.host.runtimes.download import download
+from gitmesh.host.runtimes.podman.download import download
 from gitmesh.host.node.programs import ContainerError
 try:
     with RootDir(Path("/")) as root:

@@ -1,0 +1,1 @@
+"""The checks that refuse a resolution, or warn about it. `run_checks` lists them."""

@@ -1,0 +1,1 @@
+"""The Caddy adapter, which serves routes and certificates. Start with `adapter`."""
