@@ -58,12 +58,13 @@ def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
 
     on_node: dict[str, dict[str, AssignmentSpec]] = {name: {} for name in sorted(mesh.nodes)}
     for id_, spec in specs.items():
-        on_node[node_of(id_)][id_] = with_peers(resolution, id_, with_relay_port(resolution, id_, spec))
+        spec = with_relay_port(resolution, id_, spec)  # this and the peers change only an edge
+        on_node[node_of(id_)][id_] = with_peers(resolution, id_, spec)
 
     network, declarations = _readable_network(resolution), {}
     for name, assignments in on_node.items():
         bare = _build_node_declaration(resolution, mesh.nodes[name], assignments, backups.get(name))
-        # The holes come last, because any other part may refer to a secret.
+        # The holes need the finished declaration, because any part of it may refer to a secret.
         declarations[name] = with_network(with_hole_specs(resolution, bare), network)
     return declarations
 

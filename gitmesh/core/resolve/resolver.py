@@ -75,15 +75,17 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
     mesh, last = match_last_deploy(mesh, record)
     mesh, bound = bind_requirements(mesh, last, earlier)
     recorded = build_next_record(mesh, last, bound)
+    secrets = _all_secrets(mesh, bound, recorded.record)  # the record lists the backups' passwords
     draft = _draft_resolution(mesh, earlier, last, bound, recorded)
     check_refusals, warnings = run_checks(draft) if validate else ([], [])
 
+    # Only these leave a value missing, and so make the resolution incomplete.
     stage_refusals = [*last.refusals, *bound.refusals, *recorded.refusals]
     refusals = [*stage_refusals, *recorded.folder_refusals, *check_refusals]
     return Resolution(
         mesh=mesh,
         bindings=draft.bindings,
-        secrets=_all_secrets(mesh, bound, recorded.record),
+        secrets=secrets,
         holders=bound.holders,
         record=recorded.record,
         refusals=_present_refusals(draft, refusals),

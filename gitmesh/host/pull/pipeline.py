@@ -1,4 +1,4 @@
-"""`gitmesh pull`: fetch, verify, fill, admit, apply, provide, report. Each step is a module in `steps/`.
+"""`gitmesh pull`: fetch, verify, fill, admit, hold, apply, provide, report. Each is a module in `steps/`.
 
 Most pulls end earlier, in the glance (`cli.entry_point`, `host.pull.glance`).
 """
@@ -116,19 +116,22 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
     files = watched_files(node)  # taken first: a pull during which these files change is not idle
 
     fetched = fetch(node, timed=timed)
-    verified, earlier_files = verify(node, fetched), fetched.accepted
+    earlier_files = fetched.accepted  # those of the last pull, which a second fetch would no longer show
+    verified = verify(node, fetched)
     if timed:
         fetched, verified = _deliver_new_logins(node, fetched, verified)
     work = None
     if verified.current is not None:  # otherwise, as on a paused node, the services stay unchanged
         bundle = with_working_logins(node, verified.current, earlier_files=earlier_files, timed=timed)
         filled = fill(node, bundle)
-        admitted = hold(node, admit(node, filled))  # before any service can start on the wrong data
+        admitted = admit(node, filled)  # this and `hold` keep services from starting on the wrong data
+        admitted = hold(node, admitted)
         applied = apply(node, admitted, clock)
         provided = provide(node, admitted, applied)  # after `apply`, which starts the providers' servers
         work = StepResults(filled, admitted, applied, provided)
     node, switch = follow_remotes(node, verified)  # before `report`, which then goes to the new mailbox
-    result, surroundings = report(node, verified, work, _check_backups(node, verified, work), switch)
+    backups = _check_backups(node, verified, work)
+    result, surroundings = report(node, verified, work, backups, switch)
 
     # The rest makes the next pull prompt and cheap.
     if timed or has_systemd(node.installed.root):

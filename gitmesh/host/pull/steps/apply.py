@@ -63,7 +63,7 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
     prepare_network(node, runtime, declaration)  # or a private port would be open while its service starts
     notes.remarks += address_remarks(node, declaration) if runtime.starts_containers else ()
     summary = _converge_services(node, admitted, runtime, holds, clock)
-    network = settle_network(node, runtime, declaration)
+    network = settle_network(node, runtime, declaration)  # the services that left have now freed their ports
 
     summary = _follow_rollout(node, bundle, runtime, summary, holds)
     on_disk = secrets_on_disk_warnings(node.installed.root, node.installed.root / SECRETS)

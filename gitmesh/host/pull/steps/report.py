@@ -90,7 +90,7 @@ def report(
     provision = ProvisionResult() if work is None else work.provided.provision
     _add_deployment(node, result, verified, provision)
     found += _add_backups(result, backups)
-    # All findings must be collected by now, because this call masks their secrets.
+    # This masks the secrets in the findings, so it follows every stage that returns some.
     _add_findings(
         node, result, found, verified.current, is_disk_full=isinstance(verified.error, DiskFullError)
     )
