@@ -14,10 +14,14 @@ from gitmesh.host.backup.restic import BackupStorage, Repository
 from gitmesh.host.backup.state import SCRATCH
 from gitmesh.host.backup.take import PointRequest, take_point
 from gitmesh.host.backup.verify import verify_point
-from gitmesh.host.backup.wal import base as wal_base
-from gitmesh.host.backup.wal import upload as wal
 from gitmesh.trust.secret import Secret
 from tests.host.backup.colliding_ids import colliding
+
+try:
+    from gitmesh.host.backup.wal import base as wal_base
+    from gitmesh.host.backup.wal import upload as wal
+except ImportError:  # 0.6.0 has no such package
+    from gitmesh.host.backup import wal, wal_base
 
 
 def in_release(program, operation, *arguments, **collisions):

@@ -136,7 +136,7 @@ def test_unrequested_restarts_are_counted_with_their_cause(machine: Machine) -> 
     found = machine.until("conditions", who="SIGKILL")["restarts"]["web@athens"]
     assert [each["ending"] for each in found["restarts"]] == [{"status": s} for s in (3, 0, 137, 137, 137)]
     assert found["is-loop"] and found["output"]["lines"] == ["panic: nil map"]
-    counts = "from gitmesh.host.runtimes import podman_state as state, restart_log as log; "
+    counts = "from gitmesh.host.runtimes.podman import state, restart_log as log; "
     counts += "print(log.restart_counts(state.known_units('hellas')))"
     assert "'hellas.web.web': 5" in machine.python("-c", counts)
     assert "137 (SIGKILL)" in run("journalctl", "--output=cat", *journal_matches([unit]))
