@@ -36,6 +36,7 @@ from gitmesh.core.model.behind_proxy import EDGE_SEAT
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.format_versions import V0_5, V0_6, can_read, raise_release_fix
 from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.list_keys import REPLICAS
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.replicas import replica_ids
 from gitmesh.host.runtimes.base import job_unit_name
@@ -160,7 +161,8 @@ class AlertSetup(Struct, frozen=True):
 
     def with_watcher(self, tree: Checkout, node: str | None) -> AlertSetup:
         """Return the setup in which another node watches `node`, unless the mesh already has alerts."""
-        if node is None or self.wishes.replicas is not None or tree.services_running(ALERTS):
+        is_set = any(each.partition("=")[0].rstrip("+-") == REPLICAS.name for each in self.wishes.values)
+        if node is None or is_set or self.wishes.replicas is not None or tree.services_running(ALERTS):
             return self
         return replace(self, wishes=replace(self.wishes, replicas=available_watcher(tree, node)))
 

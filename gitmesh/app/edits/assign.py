@@ -285,7 +285,6 @@ def _with_set_replicas(
     checkout: Checkout, module: Module, node: str, options: AssignOptions
 ) -> AssignOptions:
     """Return the options with `--set replicas=…` turned into `--replicas`, which checks the nodes."""
-    lead = checkout.mesh.assignments.get(f"{module.name}@{node}")
     given = [
         each
         for each in options.values
@@ -297,7 +296,8 @@ def _with_set_replicas(
         raise UsageError("`replicas` is given more than once\nlist all nodes in one --replicas")
     key, _, text = given[0].partition("=")
     others = tuple(each for each in options.values if each not in given)
-    return replace(options, values=others, replicas=",".join(edited_entries(lead, REPLICAS, key, text)))
+    nodes = edited_entries(AssignmentDraft.of(checkout, module.name, node), REPLICAS, key, text)
+    return replace(options, values=others, replicas=",".join(nodes))
 
 
 def _check_single_lead(checkout: Checkout, module: Module, node: str, options: AssignOptions) -> None:

@@ -109,6 +109,12 @@ class AssignmentDraft(Struct):
         entries = value.get(section) if isinstance(value, dict) else None
         return isinstance(entries, dict) and key in entries
 
+    def entries(self, key: str) -> list[str] | None:
+        """Return the items at `key` as written, or None. The mesh lacks them if the file has any mistake."""
+        document, _ = read(self.path, self.blob)
+        value = document.get(key) if isinstance(document, dict) else None
+        return None if value is None else list(map(str, value if isinstance(value, list) else [value]))
+
     def add(self, key: str, item: str) -> None:
         """Add `item` to the list at `key` unless it is already listed."""
         self._edit([key], lambda blob: add(blob, key, item))

@@ -200,7 +200,7 @@ def set_assignment_value(
     list_key = find_list_key(module, key)
     if list_key is REPLICAS:
         lead = checkout.mesh.assignments[id_]
-        return _set_replicas(checkout, lead, edited_entries(lead, list_key, key, value))
+        return _set_replicas(checkout, lead, edited_entries(draft, list_key, key, value))
     if list_key and not draft.has_entry("values", key):
         return draft_edit(draft, id_, put_list(draft, id_, list_key, key, value))
     if value is None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from gitmesh.app.edits.assignment_draft import AssignmentDraft
 from gitmesh.app.errors import UsageError
@@ -10,19 +10,19 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.address_range import address_range_problem
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.isolation import ANY_OUTBOUND, NO_OUTBOUND, Isolation
-from gitmesh.core.model.mesh import Assignment, Json, Mesh
+from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.reference import references
 from gitmesh.core.resolve.connections import target_problem
 
 _EVERYWHERE = ("0.0.0.0/0", "::/0")
 
 
-def put_connections(
-    draft: AssignmentDraft, id_: str, assignment: Assignment | None, key: str, value: Json
-) -> list[str]:
+def put_connections(draft: AssignmentDraft, id_: str, key: str, value: Json) -> list[str]:
     """Set a list, change it if `key` ends in `+` or `-`, or remove it for None. Return warnings."""
     mesh, name = draft.checkout.mesh, key.rstrip("+-")
-    connects, outbound = (assignment.connects, assignment.outbound) if assignment else ((), None)
+    connects, outbound = draft.entries("connects") or [], draft.entries("outbound")
+    if outbound in ([ANY_OUTBOUND], [NO_OUTBOUND]):
+        outbound = [] if outbound == [NO_OUTBOUND] else None
     is_empty_list = str(value).replace(" ", "") == "[]"
     if value is None or (key, value) == ("outbound", ANY_OUTBOUND) or (key == "connects" and is_empty_list):
         draft.drop([name])
@@ -45,11 +45,15 @@ def put_connections(
         notes.append("warning: other traffic is only reported until mesh.yaml sets `isolation: enforce`")
     if key == "outbound+" and outbound is None:
         notes.append("warning: other addresses stay reachable; to allow only these, use `=` instead of `+=`")
-    if key == "outbound" and "route" in mesh.modules[module_of(id_)].provides:
-        notes.append("warning: certificates from an authority outside these ranges cannot be renewed")
-    if key == "outbound" and _uses_external_sign_on(draft.checkout, id_):
-        notes.append("warning: sign-on fails unless `outbound` includes the identity provider's addresses")
-    return notes
+    return [*notes, *_outbound_warnings(draft.after(), id_)] if key == "outbound" else notes
+
+
+def _outbound_warnings(after: Checkout, id_: str) -> Iterator[str]:
+    module = after.mesh.modules.get(module_of(id_))
+    if module and "route" in module.provides:
+        yield "warning: certificates from an authority outside these ranges cannot be renewed"
+    if module and _uses_external_sign_on(after, id_):
+        yield "warning: sign-on fails unless `outbound` includes the identity provider's addresses"
 
 
 def _uses_external_sign_on(checkout: Checkout, id_: str) -> bool:
@@ -86,7 +90,7 @@ def _valid_entries(mesh: Mesh, name: str, value: Json) -> list[str]:
     entries = split_entries(value)
     for entry in entries:
         if not entry:
-            hint = f"to remove the key, pass --unset {name}"
+            hint = f"to remove the key, pass --unset {name} to `gitmesh set`"
             if name == "outbound":
                 hint = "to allow no addresses, pass outbound=none; to allow all, pass outbound=any"
             raise UsageError(f"`{name}` has an empty entry\n  {hint}")

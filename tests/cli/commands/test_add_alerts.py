@@ -230,6 +230,12 @@ def test_start_offers_alerts_which_follow_a_move(mesh, monkeypatch):
         assert not run_job(mesh, "sparta").errors and len(hook.texts()) == 1
 
 
+def test_set_option_chooses_the_watcher(mesh, network, tmp_path):
+    with serving_webhook() as hook:
+        add(mesh, "alerts", "--yes", "--set", "replicas=sparta", secret(tmp_path, "webhook", hook.url))
+    assert open_mesh(mesh.mesh).mesh.assignments["alerts@athens"].replicas == ("sparta",)
+
+
 def test_watcher_reports_only_the_loss_of_the_alerting_node(mesh, network, tmp_path):
     def minutes(count, node="delphi", step=60):
         for _ in range(count):

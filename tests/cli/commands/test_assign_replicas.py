@@ -4,12 +4,15 @@ import json
 
 import pytest
 from click.testing import CliRunner
+from msgspec.structs import replace
 
+from gitmesh.app.edits.assign import AssignOptions, draft_assignment
 from gitmesh.app.edits.current_settings import service_settings
 from gitmesh.app.edits.rollback import _other_services
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.main import cli
 from gitmesh.core.model.list_keys import LIST_KEYS
+from gitmesh.repo.yaml.document import read
 from tests.cases.support import mesh_files
 from tests.core.replicated import SHOP, SHOP_MODULE, generated_shop, shop_mesh
 from tests.core.resolve.support import BASE_CASE
@@ -69,6 +72,25 @@ def test_set_option_validates_a_list_before_it_writes(mesh, options):
     before = (mesh / SHOP).read_bytes()
     assert run(mesh, "assign", "shop", *options) == 2
     assert (mesh / SHOP).read_bytes() == before
+
+
+@pytest.mark.parametrize("command", [("set", "shop"), ("assign", "shop", "--set")])
+@pytest.mark.parametrize(
+    ("name", "written", "kept"),
+    [("outbound", "[10.0.0.0/8]", ["10.0.0.0/8"]), ("outbound", "none", []), ("lead-only", "[web]", ["web"])],
+)
+def test_a_mistake_elsewhere_in_the_file_loses_no_entry(mesh, command, name, written, kept):
+    (mesh / SHOP).write_text(f"{name}: {written}\ntypo: 1\n")
+    run(mesh, *command, f"{name}+={LIST_VALUES[name]}")
+    assert read(SHOP, (mesh / SHOP).read_bytes())[0][name] == [*kept, LIST_VALUES[name]]
+
+
+def test_new_instance_can_limit_its_outbound_traffic(mesh):
+    checkout = open_mesh(mesh)
+    shop = checkout.mesh.modules["shop"]
+    instance = replace(shop, name="copy", derived_from="shop")
+    draft, _ = draft_assignment(checkout, instance, "athens", AssignOptions(values=("outbound=none",)))
+    assert draft.after().mesh.assignments["copy@athens"].outbound == ()
 
 
 def test_the_option_replaces_the_list_and_other_options_keep_it(mesh):
