@@ -54,9 +54,11 @@ def test_every_shipped_grade_has_a_test() -> None:
         assert set(grades) <= {"resolves", *tested}, module
 
 
-def test_readme_counts_the_applications() -> None:
-    count = sum(each.kind == "application" for each in list_entries())
-    assert f"[{count} bundled applications]" in (PROJECT / "README.md").read_text()
+def test_readme_counts_only_the_applications_that_have_run() -> None:
+    grades = json.loads(GRADES.read_text())
+    applications = [each.name for each in list_entries() if each.kind == "application"]
+    count = sum("runs" in grades.get(each, ()) for each in applications)
+    assert f"{count} tested applications" in (PROJECT / "README.md").read_text()
 
 
 def test_reference_requires_sign_on_only_for_a_required_route() -> None:
