@@ -173,6 +173,17 @@ CASES = {
         change_output("sync", '"subject": "blog-pr-1@', '"subject": "other@'),
         [Check.COMMAND_SUCCESS],
     ),
+    "comment invents a copy beside a node that has just gone off": (
+        [
+            {"do": "merge", "edits": [["set-replicas", "shop", ["sparta"]]]},
+            {"do": "deploy"},
+            {"do": "pull", "node": "athens"},
+            {"do": "power-off", "node": "athens"},
+            *ROUND * 3,
+        ],
+        change_comments("2 copies", "3 copies"),
+        [Check.COMMENT_FACTS],
+    ),
     "comment gives up": (
         [merge(*RETITLE), *ROUND],
         change_comments("⏳", "⏭"),

@@ -24,6 +24,7 @@ from tests.simulation.oracle.effects import (
 from tests.simulation.oracle.intent import SERVICES, Commit
 from tests.simulation.oracle.ledger import Check, Falsehood, Ledger
 from tests.simulation.oracle.outages import names_outage
+from tests.simulation.oracle.status import SILENT_SECONDS
 
 GREEN, RED, SUPERSEDED, PENDING = "✅", "❌", "⏭", "⏳"
 _ROW = re.compile(r"^- `([\w-]+@\w+)`:? (.*)$", re.MULTILINE)
@@ -177,13 +178,15 @@ def _false_heading(ledger: Ledger, commit: Commit, comment: str) -> Iterator[Fal
 
 
 def _has_copies(copy: Copy, count: int) -> Iterator[Falsehood]:
-    service = copy.id.partition("@")[0]
-
-    def has_all(moment) -> bool:
-        return sum(each.service == service and each.is_alive for each in moment.serving.values()) >= count
-
-    if not ever(copy.ledger, copy.since, has_all):
-        yield Falsehood("fewer-copies", f"{service} never had {count} copies")
+    """A copy still counts if its node went off so recently that no report can be missing yet."""
+    service, truth = copy.id.partition("@")[0], copy.ledger.truth
+    nodes = set[str]()
+    for moment in truth.moments[copy.since :]:
+        nodes = {each for each in nodes & moment.off if truth.silence[each] <= SILENT_SECONDS}
+        nodes |= {each.node for each in moment.serving.values() if each.service == service and each.is_alive}
+        if len(nodes) >= count:
+            return
+    yield Falsehood("fewer-copies", f"{service} never had {count} copies")
 
 
 _STATEMENTS: dict[str, Statement] = {

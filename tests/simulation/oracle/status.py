@@ -20,7 +20,7 @@ from tests.simulation.oracle.intent import SERVICES, Commit
 from tests.simulation.oracle.ledger import Check, Falsehood, Ledger
 from tests.simulation.oracle.outages import names_outage
 
-_SILENT_SECONDS = 2 * 3600
+SILENT_SECONDS = 2 * 3600
 """A node reports every hour, so nobody may vouch for one that has been silent this long."""
 _STATES: dict[str, Statement] = {
     "applied": Copy.runs_change,
@@ -38,7 +38,7 @@ def check_status(ledger: Ledger, status: dict) -> None:
     if not (status["causes"] or status["wrong"] or status["warning"]):
         truth, tip = ledger.truth, ledger.main.tip
         unmet = [each for service in SERVICES for each in unmet_intent(ledger, tip, service, truth.reported)]
-        silent = [node for node, seconds in truth.silence.items() if seconds > _SILENT_SECONDS]
+        silent = [node for node, seconds in truth.silence.items() if seconds > SILENT_SECONDS]
         unmet += [Falsehood("stale", f"{each} has not reported for hours") for each in silent]
         ledger.judge(Check.STATUS_HEALTHY, f"status says {status['summary']!r}", unmet)
 
