@@ -58,7 +58,7 @@ def find_scope(cache: Path, change: MergedChange, history: ServiceHistory) -> Me
     entries = history.entries(lambda _: True, after=approval.seq - 1)
     events = {each.service: each.event for each in entries if each.approval == approval.seq}
     before, after = edits.before.mesh, edits.after.mesh
-    parts = _under_deployed_leads(own.altered, deployed, events, new)
+    parts = _under_deployed_leads(own.altered, deployed, events, new, (before, after))
     if parts:  # its success must also hold for a service in which it only undoes an undeployed change
         undone = (own.altered.keys() - deployed.keys()) & after.assignments.keys()
         parts |= {id_: own.altered[id_] for id_ in sorted(undone)}
@@ -177,7 +177,11 @@ def _belong_to_services(paths: Sequence[str], edits: ChangeEdits, history: Servi
 
 
 def _under_deployed_leads(
-    altered: _Altered, deployed: _Altered, events: Mapping[str, HistoryEvent], new: _Revisions
+    altered: _Altered,
+    deployed: _Altered,
+    events: Mapping[str, HistoryEvent],
+    new: _Revisions,
+    sides: Sequence[Mesh],
 ) -> dict[str, frozenset[RevisionPart]]:
     """Name moved services by their new leads, and drop those that another change has restored meanwhile."""
     moved = {module_of(id_): id_ for id_, event in events.items() if event is HistoryEvent.MOVED}
@@ -190,7 +194,10 @@ def _under_deployed_leads(
         lead = id_ if id_ in events or RevisionPart.COPIES not in deployed.get(id_, ()) else None
         if id_ not in deployed and id_ not in new:  # it left that node before it was deployed
             lead = {**removed, **added, **moved}.get(module_of(id_))
-        if (lead := lead or moved.get(module_of(id_))) and lead in deployed:
+        lead = lead or moved.get(module_of(id_))
+        if any({id_, lead} <= each.assignments.keys() for each in sides):
+            lead = id_  # two assignments that exist together are separate services, and not a move
+        if lead and lead in deployed:
             found[lead] = found.get(lead, frozenset()) | parts
     return found
 
