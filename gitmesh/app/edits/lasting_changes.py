@@ -138,7 +138,11 @@ def _aimed_at(
             LastingChange(each.text, "to return to the last healthy version", fix) for each in obstacles[:1]
         ]
     by_text = {each.text: each for each in remaining}
-    return [by_text.get(each.text, each) for each in obstacles]
+    # An obstacle's own command returns only to the previous version, which may have failed too.
+    deployed = next(iter(approved_commits(checkout).values()))
+    diff = f"git diff {commit[:SHORT_COMMIT]} {deployed[:SHORT_COMMIT]}"
+    purpose = "to see the edits and undo them yourself"
+    return [by_text.get(each.text) or LastingChange(each.text, purpose, diff) for each in obstacles]
 
 
 def _refusal(
