@@ -10,7 +10,6 @@ import pytest
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.failed_run import RunOutput
 from gitmesh.core.model.health import Health, HealthState, PageResponse
-from gitmesh.host.pull.reporting.surroundings import Surroundings
 from gitmesh.host.runtimes.files import FilesRuntime
 from gitmesh.host.runtimes.podman.release_runner import JobState
 from tests.simulation.machines.clock import Clock
@@ -150,6 +149,7 @@ class _ReleaseRunner:
 def install_engine(patch: pytest.MonkeyPatch, engine: Callable[[], Engine]) -> None:
     """Make pulls use the current `engine()`, and skip the firewall, interfaces and disks of this host."""
     steps, network = "gitmesh.host.pull.steps", "gitmesh.host.pull.node_network"
+    surroundings = "gitmesh.host.pull.reporting.surroundings"
     replacements = {
         "gitmesh.host.runtimes.files.create": lambda root, *_: _Runtime(root, engine()),
         f"{steps}.apply.SystemdReleaseRunner": lambda *_: _ReleaseRunner(engine()),
@@ -159,7 +159,8 @@ def install_engine(patch: pytest.MonkeyPatch, engine: Callable[[], Engine]) -> N
         f"{network}.address_drift": lambda *_: None,
         f"{steps}.apply.reaches_providers": lambda *_: True,
         f"{steps}.provide.list_local_containers": lambda **_: (),
-        f"{steps}.report.check_surroundings": lambda *_: Surroundings(),
+        f"{surroundings}.data_folders": lambda *_: (),
+        f"{surroundings}.maintain_git_reserve": lambda *_: (),
     }
     for target, replacement in replacements.items():
         patch.setattr(target, replacement)

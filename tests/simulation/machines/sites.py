@@ -1,4 +1,4 @@
-"""Caddy, DNS and the sites, as the edge's node and a workstation see them."""
+"""Caddy, DNS, the sites and their ports, as the edge's node and a workstation see them."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from gitmesh.core.model.behind_proxy import PROBE_HEADER, PROBE_OK
 from gitmesh.host.adapters.base import BackendDownError
+from gitmesh.host.node.port_probe import Reply
 from tests.simulation.oracle.truth import EDGE, NO_CERTIFICATE, Truth
 
 _NODE_AT = {"127.0.0.11": "athens", "127.0.0.12": "sparta", "127.0.0.13": "delphi"}
@@ -59,6 +60,14 @@ class Caddy:
             raise ssl.SSLError("tlsv1 alert internal error")
         return _certificate(name)
 
+    def answer_probe(self, address: str, port: int) -> Reply:
+        """Return what the edge's node finds at another node's port."""
+        present, node = self._truth.present, _NODE_AT[address]
+        if node in present.off:
+            return Reply.NONE
+        listening = {(each.node, each.port) for each in present.serving.values() if each.is_alive}
+        return Reply.OPEN if (node, port) in listening else Reply.REFUSED
+
     def answer_visitor(self, name: str) -> SimpleNamespace:
         present = self._truth.present
         if NO_CERTIFICATE in name:
@@ -94,12 +103,16 @@ def install_sites(patch: pytest.MonkeyPatch, caddy: Callable[[], Caddy], forge_p
     def request_admin(_adapter, _backend, method, config=None, _etag=""):
         return caddy().answer_admin(method, config)
 
+    def probe_ports(targets):
+        return {each: caddy().answer_probe(*each) for each in targets}
+
     replacements = {
         "socket.create_connection": create_connection,
         "socket.getaddrinfo": getaddrinfo,
         "gitmesh.host.adapters.edge.adapter._TLS_CONTEXT": SimpleNamespace(wrap_socket=wrap_socket),
         "gitmesh.host.adapters.edge.adapter.CaddyEdge._request": request_admin,
         "gitmesh.host.adapters.edge.adapter.CaddyEdge._process_id": lambda *_: None,
+        "gitmesh.host.node.port_probe._probe_batch": probe_ports,
         "gitmesh.app.nodes.site.tls_context": lambda **_: None,
         "gitmesh.app.nodes.site.request_page": lambda _, name, *__, **___: caddy().answer_visitor(name),
     }
