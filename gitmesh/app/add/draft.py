@@ -367,6 +367,8 @@ class Addition(Struct, frozen=True):
         """Return the reason why the node cannot run the module, or an empty string if it can."""
         if why := _why_unavailable(node):
             return why
+        if node.name in self.wishes.added_replicas:
+            return "it is to run a replica"
         draft, _ = draft_assignment(base, module, node.name, self._with_defaults(base, module, node.name))
         set_default_names(draft, f"{self.name}@{node.name}")
         unprovided = _unprovided(draft.after(), f"{self.name}@{node.name}")

@@ -17,6 +17,7 @@ from gitmesh.app.edits.assignment_draft import (
     set_connection_limits,
     set_default_names,
 )
+from gitmesh.app.edits.connection_edits import split_entries
 from gitmesh.app.edits.data_notes import earlier_backup_notes
 from gitmesh.app.edits.file_headings import add_assignment_headings
 from gitmesh.app.edits.list_edits import edited_entries, put_list
@@ -85,6 +86,13 @@ class AssignOptions(Struct, frozen=True):
             raise UsageError(f"--use and --without cannot both be used for `{both[0]}`")
         if both := sorted({*self.moved} & {*self.fresh}):
             raise UsageError(f"--moved and --fresh cannot both be used for `{both[0]}`")
+
+    @property
+    def added_replicas(self) -> list[str]:
+        """Return the names that `--replicas` or `--set` add as replicas, without validating them."""
+        pairs = (each.partition("=") for each in self.values)
+        texts = [text for key, _, text in pairs if key.removesuffix("+") == REPLICAS.name]
+        return [name for text in (self.replicas or "", *texts) for name in split_entries(text)]
 
 
 class AssignPrompter(Protocol):

@@ -424,8 +424,8 @@ class _Release(Struct, frozen=True):
     def _build(
         self, checkout: Checkout, nodes: Sequence[Node], services: Sequence[Assignment] = ()
     ) -> BuiltImage:
-        source = self.request.source
-        architecture = build_architecture(checkout, nodes, self.request.architecture, services)
+        source, replicas = self.request.source, self.request.service.wishes.added_replicas
+        architecture = build_architecture(checkout, nodes, self.request.architecture, services, replicas)
         self.check_source(checkout)
         self.listener.progress(
             f"building {source.dockerfile} for linux/{architecture} with {self.engine.name}"

@@ -105,17 +105,28 @@ def default_repository(mesh: Mesh, module: str) -> str | None:
 
 
 def build_architecture(
-    checkout: Checkout, nodes: Iterable[Node], requested: str | None, services: Sequence[Assignment] = ()
+    checkout: Checkout,
+    nodes: Iterable[Node],
+    requested: str | None,
+    services: Sequence[Assignment] = (),
+    new_replicas: Sequence[str] = (),
 ) -> str:
     """Return the nodes' common architecture, as registries name it. Raises CommandError.
 
     `requested` applies to nodes whose file states none. Otherwise such a node is asked over SSH.
-    The replicas of `services` count only if their node's file states one, because CI cannot ask them.
+    `new_replicas` and those of `services` count only if their node's file states one: CI cannot ask them.
     """
     found = {
         node.name: image_architecture(node.machine.get("arch") or requested or _ask_node(checkout, node))
         for node in nodes
     }
+    planned = [checkout.mesh.nodes[name] for name in new_replicas if name in checkout.mesh.nodes]
+    for own in found.values():
+        if foreign := [node.name for node in planned if has_other_architecture(node, own)]:
+            raise UsageError(
+                f"all copies share one image, but a build for {own} cannot run on {', '.join(foreign)}\n"
+                "omit those replicas"
+            )
     for each in services:
         own = found[each.node]
         replicas = (require_node(checkout.mesh, name) for name in each.replicas)

@@ -572,3 +572,9 @@ def test_queue_names_the_update_of_an_older_contract(shop):
     shop.world.write("contracts/redis.yaml", older)
     shop.world.commit_push()
     assert shop.refuse("shop", "--with=queue", "--yes", code=3)["command"] == "gitmesh catalogue update redis"
+
+
+def test_first_release_refuses_a_replica_of_another_architecture_before_the_build(shop):
+    shop.world.edit("nodes/sparta.yaml", ["machine", "arch"], "aarch64")
+    shop.world.commit_push()
+    shop.refuse("shop", "--set=replicas=sparta", "--yes")

@@ -400,3 +400,9 @@ def test_hosted_server_on_the_node_is_used_only_after_a_question_or_a_warning(
     bindings = open_mesh(mesh.mesh).resolve()[0].bindings
     providers = [bindings[f"{name}@athens", "database"].by for name in ("hosted", "shop")]
     assert providers == ["postgres-external@athens", "postgres@sparta"]
+
+
+def test_a_requested_replica_is_not_tried_as_the_lead(mesh, registry):
+    registry.push("example/storefront:1.4", **WEB)
+    added = add_json(mesh, SHOP, "--set=replicas=athens,delphi", "--yes")
+    assert open_mesh(mesh.mesh).mesh.assignments[added["assignment"]].replicas == ("athens", "delphi")
