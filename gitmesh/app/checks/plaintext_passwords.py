@@ -203,7 +203,9 @@ def _describe(name: str, file: str, found: Sequence[CredentialMatch]) -> str:
 
 
 def _value_fixes(module: Module | None, service: str, key: str) -> Iterator[Fix]:
-    if module and setting_key(module, key):
+    if module is None:  # the right command depends on what the module declares
+        yield Fix("if it is a password, repair the module, and check again to see how to supply it")
+    elif setting_key(module, key):
         yield Fix("if it is a password, supply it as a secret", f"gitmesh set {service} {key} --secret")
     else:
         yield Fix(

@@ -248,3 +248,10 @@ def test_misspelt_declaration_is_reported(tmp_path):
     write_mesh(tmp_path, {"modules/gitea/module.yaml": MODULE + "exceptions: {CACHEKEY: names the cache}\n"})
     warnings = json.loads(gitmesh("check", "--format=json", "--repo", tmp_path).stdout)["warnings"]
     assert {"key-unknown", "secret-exposed"} <= {each["code"] for each in warnings}
+
+
+def test_no_command_is_advised_while_the_module_is_invalid(tmp_path):
+    mesh = write_mesh_with_value(tmp_path, line="env.DB_PASSWORD: Tulip-93kfjs82")
+    (mesh / "modules/gitea/module.yaml").write_text(f"{MODULE}unknown: 1\n")
+    output = gitmesh("check", "--repo", mesh).output
+    assert "secret-exposed" in output and "gitmesh hand" not in output and hides_passwords(output)
