@@ -130,6 +130,7 @@ class MergeObserver:
         if not (scope.services or scope.nodes or replaced):
             return _NO_SERVICE
         lost = [id_ for id_ in scope.services if module_of(id_) in replacement.services]
+        lost = [id_ for id_ in lost if not self._has_only_lost_siblings(change, id_)]
         rest = scope.without(lost) if replaced else scope
         while rest.services or not replaced:
             status = self._status(self._recent_enough(scope))
@@ -141,6 +142,12 @@ class MergeObserver:
             replaced += result.replaced
             rest, is_whole = rest.without(result.replaced_services), False
         return self._judge_replaced(change, scope, replaced)
+
+    def _has_only_lost_siblings(self, change: MergedChange, id_: str) -> bool:
+        """Return whether later commits have replaced only the change's other assignments of that module."""
+        files = {each.id: each.at.file for each in self._edits(change).after.assignments_of(module_of(id_))}
+        own, replaced = files.pop(id_, None), set(self._replaced_paths(change, self._deployed_commit))
+        return bool(own and replaced) and replaced <= set(files.values()) - {own}
 
     def _replacement(self, change: MergedChange, scope: MergeScope) -> ReplacedParts:
         """Compare each deployment with the change once. A node may skip the one that restores a value."""

@@ -96,12 +96,14 @@ def check_last_change(
             return
         # A new controller may declare the same commit differently, which nobody can undo.
         if entry.event not in _OF_STATE and approvals.get(entry.approval - 1) != entry.commit:
-            commit = entry.commit[:SHORT_COMMIT]
-            text = f"it restores nothing that the deployment of {commit} changed"
-            edits = LastingChange(
-                text, "to see the edits and undo them yourself", f"git diff {before[:SHORT_COMMIT]} {commit}"
-            )
-            raise _refusal(service, [edits], target)
+            text = f"it restores nothing that the deployment of {entry.commit[:SHORT_COMMIT]} changed"
+            raise _refusal(service, [_undone_by_hand(text, before, entry.commit)], target)
+
+
+def _undone_by_hand(text: str, old: str, new: str) -> LastingChange:
+    """Advise the edits between two commits, except for supplied secrets, which the vault never takes back."""
+    diff = f"git diff {old[:SHORT_COMMIT]} {new[:SHORT_COMMIT]} -- ':/' ':/!handed'"
+    return LastingChange(text, "to see the edits and undo them yourself", diff)
 
 
 def _obstacles_since(
@@ -137,12 +139,16 @@ def _aimed_at(
         return [
             LastingChange(each.text, "to return to the last healthy version", fix) for each in obstacles[:1]
         ]
+    if not (remaining or service_differs(checkout, version.earlier, service.id)):
+        wait = f"main already has its last healthy version, so wait for it with `gitmesh sync {service.id}`"
+        return [LastingChange(f"{obstacles[0].text}; {wait}")]
     by_text = {each.text: each for each in remaining}
     # An obstacle's own command returns only to the previous version, which may have failed too.
     deployed = next(iter(approved_commits(checkout).values()))
-    diff = f"git diff {commit[:SHORT_COMMIT]} {deployed[:SHORT_COMMIT]}"
-    purpose = "to see the edits and undo them yourself"
-    return [by_text.get(each.text) or LastingChange(each.text, purpose, diff) for each in obstacles]
+    aimed = [
+        by_text.pop(each.text, None) or _undone_by_hand(each.text, commit, deployed) for each in obstacles
+    ]
+    return [*aimed, *by_text.values()]
 
 
 def _refusal(

@@ -67,7 +67,7 @@ READS = {
     "git diff --staged": Advice(),
     "git diff HEAD": Advice(),
     "git diff": Advice(),
-    "git diff {} {}": Advice("HEAD HEAD"),
+    "git diff {} {} -- ':/' ':/!handed'": Advice("HEAD HEAD"),
     "git fsck": Advice(),
     "git log -- nodes/{}.yaml": Advice("athens"),
     "git log -- trust/{}.root.json": Advice("1"),

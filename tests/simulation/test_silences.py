@@ -1,0 +1,49 @@
+"""The oracle notices false claims, but neither a missing result nor useless advice."""
+
+import shlex
+
+import pytest
+
+from tests.simulation.commands import run_gitmesh
+from tests.simulation.histories import play_history, stored_schedules
+from tests.simulation.machines.machines import OPERATOR
+from tests.simulation.oracle.comments import PENDING, colour_of
+
+pytestmark = pytest.mark.integration
+DEPLOY = {"do": "deploy"}
+ROUND = [DEPLOY, *({"do": "pull", "node": each} for each in ("delphi", "sparta", "athens"))]
+
+
+def merge(*edits):
+    return {"do": "merge", "edits": list(edits)}
+
+
+def refusal_of_rollback(machines, steps):
+    scene = play_history(machines, steps, with_ending=False)
+    machines.update_clone(OPERATOR)
+    return run_gitmesh(scene, OPERATOR, ["rollback", "wiki", "--no-sync"]).document["error"]
+
+
+def test_merge_still_answers_for_the_sibling_of_a_removed_assignment(machines):
+    add_both = merge(["add-or-remove-caller", "sparta"], ["add-or-remove-caller", "athens"])
+    remove_one = merge(["add-or-remove-caller", "athens"])
+    steps = [{"do": "power-off", "node": "sparta"}, add_both, remove_one, *ROUND, DEPLOY]
+    comment = play_history(machines, steps, with_ending=False).comments()[1]
+    assert colour_of(comment) == PENDING and "caller@sparta" in comment
+
+
+def test_rollback_advises_no_edit_once_a_revert_is_deployed(machines):
+    crash = merge(["edit-provider", "finder", "api-1-crashes"])
+    error = refusal_of_rollback(machines, [crash, *ROUND * 4, {"do": "revert", "back": 1}, DEPLOY])
+    assert not error.get("command") and "gitmesh sync wiki@athens" in error["message"]
+
+
+def test_advised_diff_leaves_a_replaced_secret_to_its_own_command(machines):
+    (stored,) = (
+        each for each in stored_schedules() if each.name == "provider-advice-circles-after-a-new-pin"
+    )
+    first = merge(["pin-provider"], ["supply-secret", "wiki", "licence-1"])
+    error = refusal_of_rollback(machines, [first, *stored.steps[1:]])
+    diff = machines.git(OPERATOR, *shlex.split(error["command"])[1:])
+    assert "api-2-crashes" in diff and "handed/" not in diff
+    assert "gitmesh hand " in error["message"]
