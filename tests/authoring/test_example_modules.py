@@ -15,7 +15,7 @@ from gitmesh.repo.load.commit import load
 from tests.authoring.guide import documented_examples
 from tests.template import refusals_of, template
 
-PAGES = ["tutorial/first-module.md", "how-to/write-modules.md", "reference/providers.md"]
+PAGES = ["tutorial/first-module.md", "how-to/write-modules.md", "how-to/providers.md"]
 HERE = Path(__file__).parent
 APPLICATIONS = sorted(each.name for each in HERE.iterdir() if (each / "modules").is_dir())
 

@@ -25,7 +25,7 @@ TIGHTEN = [(CONTRACT, "minLength: 24", "minLength: 64")]
 
 def publish(folder):
     """Create the catalogue with the tags v1, v2 and v3."""
-    (example,) = (each for each in documented_examples("reference/providers.md") if PROGRAM in each)
+    (example,) = (each for each in documented_examples("how-to/providers.md") if PROGRAM in each)
     files = {path: blob.decode() for path, blob in example.items() if not path.startswith("assignments/")}
     for tag, edits in {"v1": [], "v2": RENAME, "v3": TIGHTEN}.items():
         for path, old, new in edits:

@@ -39,7 +39,7 @@ def data(tmp_path, monkeypatch):
 
 
 def catalogue(data, *edits):
-    (files,) = (each for each in documented_examples("reference/providers.md") if SCRIPT in each)
+    (files,) = (each for each in documented_examples("how-to/providers.md") if SCRIPT in each)
     files["contracts/secret.yaml"] = (TEMPLATE / "contracts/secret.yaml").read_bytes()
     for path, old, new in edits:
         assert old.encode() in files[path]

@@ -42,7 +42,7 @@ def declare(
 ):
     """Return the declaration of sparta, where the guide's `desk` serves `notes` on `node`."""
     (files,) = (
-        each for each in documented_examples("reference/providers.md") if b"desk" in b"".join(each.values())
+        each for each in documented_examples("how-to/providers.md") if b"desk" in b"".join(each.values())
     )
     edits = {b"by: vault": b"by: provider", b"[id]": b"[id, token]"} if issues else {}
     if fixed:

@@ -27,7 +27,7 @@ class Desk(Mesh):
     def __init__(self, folder, read_name=TOLERANT, format_=None):
         super().__init__(folder / "mesh", ("delphi", "sparta", "athens"))
         self.node = self.world.root("sparta")
-        (example,) = (each for each in documented_examples("reference/providers.md") if PROGRAM in each)
+        (example,) = (each for each in documented_examples("how-to/providers.md") if PROGRAM in each)
         for path, blob in (example | {MEMOS: b"", NOTES: b""}).items():
             self.world.write(path, blob.decode())
         self.world.write(
