@@ -57,7 +57,7 @@ def blocks() -> Iterator[str]:
         line for name, only in _FREQUENT.items() for line in _option_lines(by_path[f"gitmesh {name}"], only)
     ]
     yield "## Shared options"
-    yield "Commands that change the mesh have these. See [their rules](publishing.md#shared-options)."
+    yield "Commands that change the mesh have these. See [their rules](../how-to/deploy-change.md#shared-options)."
     yield "\n".join(shared)
     yield "Several commands also have these:"
     yield "\n".join(frequent)

@@ -17,7 +17,7 @@ POLL_INTERVAL = "poll-interval"
 TIMER_SECONDS = 60
 """The interval of the pull timer. At this `poll-interval`, an idle node does not poll in between."""
 _MESH_POLLS_PER_SECOND = 2
-"""The limit for all nodes together. docs/reference/publishing.md derives it from the forges' limits."""
+"""The limit for all nodes together. docs/how-to/git-hosts.md compares it with the forges' limits."""
 
 
 def shortest_interval(nodes: int) -> int:
