@@ -57,7 +57,8 @@ def blocks() -> Iterator[str]:
         line for name, only in _FREQUENT.items() for line in _option_lines(by_path[f"gitmesh {name}"], only)
     ]
     yield "## Shared options"
-    yield "Commands that change the mesh have these. See [their rules](../how-to/deploy-change.md#shared-options)."
+    rules = "../how-to/deploy-change.md#shared-options"
+    yield f"Commands that change the mesh have these. See [their rules]({rules})."
     yield "\n".join(shared)
     yield "Several commands also have these:"
     yield "\n".join(frequent)

@@ -145,9 +145,7 @@ def _aimed_at(
     by_text = {each.text: each for each in remaining}
     # An obstacle's own command returns only to the previous version, which may have failed too.
     deployed = next(iter(approved_commits(checkout).values()))
-    aimed = [
-        by_text.pop(each.text, None) or _undone_by_hand(each.text, commit, deployed) for each in obstacles
-    ]
+    aimed = [by_text.pop(each.text, _undone_by_hand(each.text, commit, deployed)) for each in obstacles]
     return [*aimed, *by_text.values()]
 
 
