@@ -128,6 +128,8 @@ class Evidence(Struct, frozen=True):
     """The error of each node that could not be asked to pull."""
     is_descendant: bool = False
     """Whether the deployed commit comes after the expected one."""
+    is_main_refused: bool = False
+    """Whether a later commit is refused, which only matters if the change needs a further deployment."""
     began: int = 0
     """When the expected commit was first approved, or 0 if that is unknown."""
     replaced: Sequence[str] | None = ()

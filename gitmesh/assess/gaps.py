@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from enum import StrEnum
 
 from msgspec import Struct
@@ -164,6 +164,14 @@ def _service_gaps(expected: Expectation, evidence: Evidence, selection: Selectio
             yield Gap(GapKind.NOT_RUNNING, id_)
         elif copy.state is CopyState.STOPPED and id_ in expected.running and evidence.is_descendant:
             yield Gap(GapKind.REPLACED, id_, "is stopped")
+
+
+def held_lead_gaps(gaps: Iterable[Gap], evidence: Evidence) -> list[Gap]:
+    """Return the awaited leads that cannot take over, because the controller has to resolve main for that."""
+    services = evidence.status.services if evidence.is_main_refused else {}
+    awaited = [each.subject for each in gaps if each.kind is GapKind.NOT_RUNNING]
+    held = [id_ for id_ in awaited if id_ in services and services[id_].is_held_lead]
+    return [Gap(GapKind.STEP, id_, f"{id_} cannot become the lead while main is refused") for id_ in held]
 
 
 def _backup_gaps(expected: Expectation, status: MeshStatus) -> list[Gap]:

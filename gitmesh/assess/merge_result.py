@@ -151,14 +151,17 @@ def expect_merge(scope: MergeScope, status: MeshStatus) -> Expectation:
     )
 
 
-def judge_merge(scope: MergeScope, expected: Expectation, status: MeshStatus) -> MergeResult:
+def judge_merge(
+    scope: MergeScope, expected: Expectation, status: MeshStatus, *, is_main_refused: bool = False
+) -> MergeResult:
     """Return the result of a deployed change whose edits are still in the mesh's files."""
     nodes = [_without_earlier_problems(each, scope, status) for each in status.nodes]
     behind = {new.node for new, old in zip(nodes, status.nodes, strict=True) if new is not old}
     status = replace(status, nodes=[_with_reported_severities(each, status.now) for each in nodes])
     expected = replace(expected, reporting={*expected.reporting, *behind})
     probes = dict.fromkeys(scope.services, _NOT_REQUESTED)
-    verdict = judge(expected, Evidence(status, is_descendant=True, began=scope.time, probes=probes))
+    evidence = Evidence(status, probes, is_descendant=True, is_main_refused=is_main_refused, began=scope.time)
+    verdict = judge(expected, evidence)
     lost = dict.fromkeys((id_ for id_ in scope.running if id_ not in status.services), "is not assigned")
     lost |= {each.subject: each.detail for each in verdict.gaps_of(GapKind.REPLACED)}
     if lost:

@@ -37,6 +37,8 @@ class ServiceFacts(Struct, frozen=True):
     """The IDs of its databases on hosted servers."""
     has_page: bool = False
     """Whether its node requests its front page."""
+    is_held_lead: bool = False
+    """Whether it takes over from a former lead only in a further deployment of main."""
 
     def describe_updates(self) -> str:
         """Return the newer tags, or an empty string."""
@@ -82,6 +84,7 @@ def service_facts(declarations: Iterable[DeclarationOutline], record: Record) ->
             with_ports=tuple(name for name, each in spec.containers.items() if each.publish),
             hosted=tuple(hosted.get(id_, ())),
             has_page=spec.site is not None,
+            is_held_lead=spec.awaits_lead,
         )
         for id_, spec in specs.items()
     }

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from gitmesh.assess.causes import Cause, subject_node
 from gitmesh.assess.expectation import Evidence, Expectation, SiteAnswer
-from gitmesh.assess.gaps import Gap, GapKind, commit_gaps, report_gaps, site_gaps
+from gitmesh.assess.gaps import Gap, GapKind, commit_gaps, held_lead_gaps, report_gaps, site_gaps
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.relevance import Selection, essential_conditions, select
 from gitmesh.assess.status import MeshStatus
@@ -131,6 +131,7 @@ def judge(expected: Expectation, evidence: Evidence) -> ChangeVerdict:
     if edges := [each.subject for each in gaps if each.kind is GapKind.EDGE_DOWN]:
         of_edges = select(Expectation(names=edges, concerning=edges), evidence.status).causes
         selection = replace(selection, causes=list(dict.fromkeys((*selection.causes, *of_edges))))
+    gaps += held_lead_gaps(gaps, evidence)
     return _decide(ChangeVerdict(ChangeState.WAITING, gaps, selection, expected, evidence))
 
 
@@ -159,7 +160,8 @@ def _without_later_commits(expected: Expectation, evidence: Evidence) -> Evidenc
     if not (expected.commit and (expected.commit == status.commit or evidence.is_descendant)):
         return evidence
     conditions = [each for each in status.conditions if each.subject != MAIN]
-    return replace(evidence, status=replace(status, conditions=conditions))
+    is_refused = evidence.is_main_refused or any(e.reason is Reason.MAIN_REFUSED for e in status.conditions)
+    return replace(evidence, status=replace(status, conditions=conditions), is_main_refused=is_refused)
 
 
 def _decide(waiting: ChangeVerdict) -> ChangeVerdict:

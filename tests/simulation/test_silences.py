@@ -47,3 +47,11 @@ def test_advised_diff_leaves_a_replaced_secret_to_its_own_command(machines):
     diff = machines.git(OPERATOR, *shlex.split(error["command"])[1:])
     assert "api-2-crashes" in diff and "handed/" not in diff
     assert "gitmesh hand " in error["message"]
+
+
+def test_comment_says_that_a_refused_main_holds_a_new_lead(machines):
+    replicate = {"do": "command", "run": ["set-replicas", "shop", ["sparta"]]}
+    break_main = {**merge(["break-or-repair-main"]), "unchecked": True}
+    steps = [replicate, merge(["move", "shop", "sparta"]), DEPLOY, break_main, *ROUND * 2, DEPLOY]
+    comment = play_history(machines, steps, with_ending=False).comments()[2]
+    assert colour_of(comment) == PENDING and "main is refused" in comment

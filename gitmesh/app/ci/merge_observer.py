@@ -132,10 +132,11 @@ class MergeObserver:
         lost = [id_ for id_ in scope.services if module_of(id_) in replacement.services]
         lost = [id_ for id_ in lost if not self._has_only_lost_siblings(change, id_)]
         rest = scope.without(lost) if replaced else scope
+        is_main_refused = not isinstance(self._outcome, Exception) and bool(self._outcome.refusals)
         while rest.services or not replaced:
             status = self._status(self._recent_enough(scope))
             expected = tolerating_earlier_failures(expect_merge(rest, status), self._published.checkout.mesh)
-            result = judge_merge(rest, expected, status)
+            result = judge_merge(rest, expected, status, is_main_refused=is_main_refused)
             if not result.replaced_services:
                 is_own = is_whole or not result.is_final
                 return result if is_own else self._judge_replaced(change, scope, replaced, result)

@@ -32,6 +32,7 @@ class AssignmentOutline(Struct, frozen=True):
     needs: tuple[str, ...] = ()
     site: Json = None
     lead_only: tuple[str, ...] = field(default=(), name="lead-only")
+    awaits_lead: bool = field(default=False, name="awaits-lead")
 
 
 class DumpOutline(Struct, frozen=True):
