@@ -6,6 +6,7 @@ import os
 import resource
 import sys
 from pathlib import Path
+from typing import IO
 
 _PR_SET_DUMPABLE = 4
 """The option of prctl(2) that, set to 0, forbids core dumps and ptrace by the same user."""
@@ -13,6 +14,8 @@ _MLOCK_CURRENT, _MLOCK_FUTURE, _MLOCK_ON_FAULT = 1, 2, 4
 """Flags of mlockall(2) that lock current and future pages without loading them in advance."""
 _CAP_IPC_LOCK = 14
 """The bit of the capability that lifts the limit on locked memory; see capabilities(7)."""
+_MFD_CLOEXEC = 1
+"""The flag of memfd_create(2) that keeps the file from child processes."""
 _MACHINE = Path("/")
 _IN_MEMORY = ("tmpfs", "ramfs")
 
@@ -40,6 +43,18 @@ def _can_lock_memory() -> bool:
         return False
     capabilities = next((int(line.split()[1], 16) for line in lines if line.startswith("CapEff:")), 0)
     return bool(capabilities >> _CAP_IPC_LOCK & 1)
+
+
+def open_memory_file() -> IO[bytes]:
+    """Return an unbuffered, private file that has no name and is never on disk. Raises OSError."""
+    import ctypes  # lazy: `is_in_memory` does not need it
+
+    # Portable builds of Python, such as those that uv installs, lack `os.memfd_create`.
+    descriptor = ctypes.CDLL(None, use_errno=True).memfd_create(b"gitmesh", _MFD_CLOEXEC)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    os.fchmod(descriptor, 0o600)
+    return os.fdopen(descriptor, "w+b", buffering=0)
 
 
 def is_in_memory(path: Path, mounts: str = "/proc/self/mountinfo") -> bool:

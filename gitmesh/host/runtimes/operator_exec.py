@@ -15,6 +15,7 @@ from msgspec import Struct
 from gitmesh.core.model.hosted import SYSTEM_AUTHORITIES, VERIFY_FULL, HostedServer
 from gitmesh.host.fill.holes import parse_owner
 from gitmesh.host.node.home import PAUSE_GUARD
+from gitmesh.host.node.memory import open_memory_file
 from gitmesh.host.node.programs import ContainerError, run
 from gitmesh.host.runtimes.container_exec import enter_container
 from gitmesh.trust.secret import Secret
@@ -108,8 +109,7 @@ def run_hosted_client(server: HostedServer, login: DatabaseLogin, arguments: Seq
 @contextmanager
 def _memory_file(text: str) -> Iterator[int]:
     """Provide the descriptor of a private file that has no name and is never on disk."""
-    with os.fdopen(os.memfd_create("gitmesh"), "wb", buffering=0) as file:
-        os.fchmod(file.fileno(), 0o600)
+    with open_memory_file() as file:
         file.write(text.encode())
         yield file.fileno()
 

@@ -114,3 +114,12 @@ def test_row_59_pull_warns_about_secrets_on_disk(
     assert "run/gitmesh/secrets" in output and "mount a tmpfs" in output
     monkeypatch.setattr(memory, "is_in_memory", lambda path: True)
     assert not any("disk" in each for each in world.pull("athens").remarks)
+
+
+def test_memory_file_works_in_a_python_without_memfd_create(monkeypatch):
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+    with memory.open_memory_file() as file:
+        file.write(b"rows")
+        path = Path(f"/proc/self/fd/{file.fileno()}")
+        assert path.read_bytes() == b"rows" and str(path.readlink()).startswith("/memfd:")
+        assert path.stat().st_mode & 0o777 == 0o600 and not os.get_inheritable(file.fileno())

@@ -23,6 +23,7 @@ from gitmesh.core.model.transfer import Endpoint
 from gitmesh.fsops import RootDir, write_stream
 from gitmesh.host.data.drivers.base import PartContext, TransferError
 from gitmesh.host.node.data_lock import is_fenced
+from gitmesh.host.node.memory import open_memory_file
 from gitmesh.trust.secret import Secret
 
 STAGING_SUFFIX = "_being_brought_over"
@@ -246,7 +247,7 @@ def run_in_container(server: DatabaseServer, *words: str, feed: Iterable[bytes] 
 
     Raises `RestoreError` with the program's error message.
     """
-    with _memory_file() as output:
+    with open_memory_file() as output:  # client output may quote rows
         with container_process(server, words, output) as process:
             assert process.stdin is not None
             with suppress(BrokenPipeError), process.stdin:
@@ -304,7 +305,7 @@ def container_process(
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Yield a process running in the server's container, then raise `RestoreError` if it failed."""
     command = ["podman", "exec", "--interactive", server.container, *words]
-    with _memory_file() as stderr:
+    with open_memory_file() as stderr:  # it may quote rows
         try:
             process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, stderr=stderr)
         except FileNotFoundError:
@@ -333,8 +334,3 @@ def without_row_data(message: str) -> str:
     """Remove a server error's detail lines and quoted values, because reports are stored in git."""
     summary = re.sub(r"\n  .*", "", message)
     return re.sub(r"""(\b(?:entry|value|near)|:) ['"].*""", r"\1 …", summary)
-
-
-def _memory_file() -> IO[bytes]:
-    """Return an in-memory file, because client output may quote rows."""
-    return os.fdopen(os.memfd_create("printed"), "w+b")
