@@ -26,6 +26,7 @@ def names_outage(ledger: Ledger, message: str, since: int, *, or_idle_node: bool
     named_nodes = set(re.findall(rf"(?<![@\w])({'|'.join(NODES)})\b", message))
     named_nodes.update([VAULT_NODE] if "the vault" in message else ())
     names_git = GIT_ERROR in message and bool(out)
-    names_refusal = "refused" in message and any(each.is_refused for each in commits[first:])
+    says_refused = "refused" in re.sub("[Cc]onnection refused", "", message)
+    names_refusal = says_refused and any(each.is_refused for each in commits[first:])
     names_controller = '"undeployed"' in message and not out.isdisjoint((CONTROLLER, CONTROLLER_NODE))
     return bool(named_nodes & out) or names_git or names_refusal or names_controller
