@@ -336,10 +336,11 @@ class Addition(Struct, frozen=True):
         return f"{self.command or f'gitmesh add {self.source}'}{instance}{environment}"
 
     def _input_flags(self, *values: str) -> str:
-        """Return the options without which a repeated command would lose its values and secrets."""
+        """Return the options without which a repeated command would lose its values, secrets and replicas."""
         plain = (f" --set {shlex.quote(each)}" for each in (*self.wishes.values, *values))
         loaded = (f" --from-file {shlex.quote(str(each))}" for each in self.variable_files)
-        return "".join((*plain, *(f" --secret {key}=FILE" for key in self.secrets), *loaded))
+        replicas = f" --replicas {shlex.quote(self.wishes.replicas)}" if self.wishes.replicas else ""
+        return "".join((*plain, *(f" --secret {key}=FILE" for key in self.secrets), *loaded, replicas))
 
     def _select_node(self, base: Checkout, module: Module, pinned: PinnedFiles, requested: str | None) -> str:
         """Return the `requested` node, the node that already has the module, or a suitable node."""

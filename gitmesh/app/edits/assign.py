@@ -92,7 +92,8 @@ class AssignOptions(Struct, frozen=True):
         """Return the names that `--replicas` or `--set` add as replicas, without validating them."""
         pairs = (each.partition("=") for each in self.values)
         texts = [text for key, _, text in pairs if key.removesuffix("+") == REPLICAS.name]
-        return [name for text in (self.replicas or "", *texts) for name in split_entries(text)]
+        entries = (entry for text in (self.replicas or "", *texts) for entry in split_entries(text))
+        return _split_nodes(",".join(entries))
 
 
 class AssignPrompter(Protocol):

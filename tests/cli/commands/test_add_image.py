@@ -404,5 +404,11 @@ def test_hosted_server_on_the_node_is_used_only_after_a_question_or_a_warning(
 
 def test_a_requested_replica_is_not_tried_as_the_lead(mesh, registry):
     registry.push("example/storefront:1.4", **WEB)
-    added = add_json(mesh, SHOP, "--set=replicas=athens,delphi", "--yes")
+    added = add_json(mesh, SHOP, "--replicas=athens delphi", "--yes")
     assert open_mesh(mesh.mesh).mesh.assignments[added["assignment"]].replicas == ("athens", "delphi")
+
+
+def test_advice_to_choose_a_node_keeps_the_replicas(mesh, registry):
+    registry.push("example/storefront:1.4", **WEB)
+    done = gitmesh("add", SHOP, "--replicas=sparta", "--yes", "--repo", mesh.mesh)
+    assert done.exit_code == 2 and "--node athens --replicas sparta" in done.output
