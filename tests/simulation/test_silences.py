@@ -55,3 +55,11 @@ def test_comment_says_that_a_refused_main_holds_a_new_lead(machines):
     steps = [replicate, merge(["move", "shop", "sparta"]), DEPLOY, break_main, *ROUND * 2, DEPLOY]
     comment = play_history(machines, steps, with_ending=False).comments()[2]
     assert colour_of(comment) == PENDING and "main is refused" in comment
+
+
+def test_rollback_advises_the_secret_if_nothing_else_differs(machines):
+    supply = merge(["supply-secret", "wiki", "licence-1"])
+    crash = merge(["edit-provider", "finder", "api-1-crashes"], ["supply-secret", "wiki", "licence-2"])
+    undo = {"do": "command", "run": ["rollback", "finder"]}
+    error = refusal_of_rollback(machines, [supply, *ROUND * 2, crash, *ROUND * 3, undo])
+    assert error["command"].startswith("gitmesh hand ")

@@ -148,7 +148,9 @@ class MergeObserver:
         """Return whether later commits have replaced only the change's other assignments of that module."""
         files = {each.id: each.at.file for each in self._edits(change).after.assignments_of(module_of(id_))}
         own, replaced = files.pop(id_, None), set(self._replaced_paths(change, self._deployed_commit))
-        return bool(own and replaced) and replaced <= set(files.values()) - {own}
+        if own is None or own in changed_files(self._cache, change.commit, self._deployed_commit):
+            return False
+        return bool(replaced) and replaced <= set(files.values())
 
     def _replacement(self, change: MergedChange, scope: MergeScope) -> ReplacedParts:
         """Compare each deployment with the change once. A node may skip the one that restores a value."""

@@ -142,11 +142,14 @@ def _aimed_at(
     if not (remaining or service_differs(checkout, version.earlier, service.id)):
         wait = f"main already has its last healthy version, so wait for it with `gitmesh sync {service.id}`"
         return [LastingChange(f"{obstacles[0].text}; {wait}")]
+    edited = checkout.differing({**dict.fromkeys(checkout.files), **version.earlier.files})
+    if remaining and all(path.startswith("handed/") for path in edited):
+        return remaining  # the diff would be empty
     by_text = {each.text: each for each in remaining}
     # An obstacle's own command returns only to the previous version, which may have failed too.
     deployed = next(iter(approved_commits(checkout).values()))
-    aimed = [by_text.pop(each.text, _undone_by_hand(each.text, commit, deployed)) for each in obstacles]
-    return [*aimed, *by_text.values()]
+    aimed = [by_text.get(each.text) or _undone_by_hand(each.text, commit, deployed) for each in obstacles]
+    return [*aimed, *(each for each in remaining if each not in aimed)]
 
 
 def _refusal(
