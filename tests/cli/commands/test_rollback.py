@@ -396,7 +396,7 @@ def test_a_change_that_no_rollback_restores_is_not_skipped(world: World) -> None
     deploy(world, "set postgres env.A=1")
     world.edit("nodes/sparta.yaml", ["address"], "127.0.0.99")
     deploy(world)
-    assert "nodes/sparta.yaml" in git(world.mesh, *advice(world, "postgres").split()[1:])
+    assert "nodes/sparta.yaml" in git(world.mesh, *shlex.split(advice(world, "postgres"))[1:])
 
 
 @pytest.mark.parametrize(
