@@ -48,7 +48,7 @@ class ScriptedMachine:
         monkeypatch.setattr("shutil.which", lambda name: name)
         monkeypatch.setattr(install, "has_systemd", lambda _: True)
         monkeypatch.setattr(podman_state, "has_name_server", lambda: False)
-        monkeypatch.setattr("gitmesh.host.runtimes.podman.runtime.firewall_drops", lambda *_: ())
+        monkeypatch.setattr("gitmesh.host.runtimes.podman.network_repair.firewall_drops", lambda *_: ())
         monkeypatch.setattr(health_prober, "probe", self._probe)
         monkeypatch.setattr(health_prober, "probe_site", lambda *_, **__: PageResponse(200))
         monkeypatch.setattr(

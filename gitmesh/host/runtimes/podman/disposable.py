@@ -26,7 +26,7 @@ from gitmesh.host.runtimes.guard.install import is_guard_loaded, load_guard
 from gitmesh.host.runtimes.guard.script import BRIDGES
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.podman import subnets
-from gitmesh.host.runtimes.podman.runtime import hosts_text
+from gitmesh.host.runtimes.podman.assignment_files import hosts_text
 from gitmesh.host.runtimes.podman_secrets import MARKERS, podman_secrets
 from gitmesh.host.runtimes.run_options import build_run_options
 from gitmesh.host.runtimes.stable_address import forget_addresses_command
