@@ -8,28 +8,16 @@ from collections.abc import Mapping
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
 from gitmesh.host.runtimes import traffic_switch
-from gitmesh.host.runtimes.base import (
-    RuntimeFile,
-    file_path,
-    hosts_path,
-    job_unit_name,
-    text_file,
-)
+from gitmesh.host.runtimes.base import RuntimeFile, file_path, hosts_path, job_unit_name, text_file
 from gitmesh.host.runtimes.job_units import job_files
 from gitmesh.host.runtimes.run_options import has_mesh_hosts, single_files
-from gitmesh.host.runtimes.units import (
-    BOOT_DROP_INS,
-    PODMAN,
-    MeshOwner,
-    UnitPrinter,
-    assignment_units,
-)
+from gitmesh.host.runtimes.units import BOOT_DROP_INS, PODMAN, MeshOwner, UnitPrinter, assignment_units
 
 
 def runtime_files(
     owner: MeshOwner, printer: UnitPrinter, declaration: Declaration, filled: FilledAssignment
 ) -> Mapping[str, RuntimeFile]:
-    """Return the assignment's units, its boot drop-in and each container's /etc/hosts, by path."""
+    """Return the assignment's units, boot drop-in, /etc/hosts files and switch scripts, by path."""
     items = {}
     head = owner.unit_header(filled.id)
     units = list(assignment_units(owner, filled))

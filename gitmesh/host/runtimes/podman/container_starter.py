@@ -12,25 +12,17 @@ from gitmesh.core.model.health import HealthState
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
 from gitmesh.host.node.programs import ContainerError, await_start, run, systemctl
-from gitmesh.host.runtimes.job_results import (
-    forget_failure,
-    is_frequent,
-)
+from gitmesh.host.runtimes.job_results import forget_failure, is_frequent
 from gitmesh.host.runtimes.last_run import last_run
 from gitmesh.host.runtimes.podman import manual_changes, subnets
-from gitmesh.host.runtimes.podman.foreign_containers import (
-    refuse_second_writer,
-)
+from gitmesh.host.runtimes.podman.foreign_containers import refuse_second_writer
 from gitmesh.host.runtimes.podman.health_prober import HealthProber
 from gitmesh.host.runtimes.podman.init_job_runner import (
     JobPendingError,
     forget_outdated_failures,
     run_init_job,
 )
-from gitmesh.host.runtimes.podman.port_forwarding import (
-    forwarded_ports,
-    reset_stranded_connections,
-)
+from gitmesh.host.runtimes.podman.port_forwarding import forwarded_ports, reset_stranded_connections
 from gitmesh.host.runtimes.units import (
     MeshOwner,
     init_jobs_before,

@@ -8,19 +8,10 @@ from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.schedule import job_timeout, zone_of
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment
-from gitmesh.host.runtimes.job_results import (
-    TIMEOUT,
-    failure_result,
-)
-from gitmesh.host.runtimes.podman.init_job_runner import (
-    job_running_message,
-)
+from gitmesh.host.runtimes.job_results import TIMEOUT, failure_result
+from gitmesh.host.runtimes.podman.init_job_runner import job_running_message
 from gitmesh.host.runtimes.podman.installed_units import InstalledUnits
-from gitmesh.host.runtimes.units import (
-    MeshOwner,
-    job_service_name,
-    post_start_jobs,
-)
+from gitmesh.host.runtimes.units import MeshOwner, job_service_name, post_start_jobs
 
 
 def job_failures(

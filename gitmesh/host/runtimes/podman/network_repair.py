@@ -17,13 +17,9 @@ from gitmesh.host.runtimes.podman import state as podman_state
 from gitmesh.host.runtimes.podman.container_cache import ContainerCache
 from gitmesh.host.runtimes.podman.dns import DnsFailure, Lookup, failed_lookups
 from gitmesh.host.runtimes.podman.health_prober import HealthProber
-from gitmesh.host.runtimes.podman.port_forwarding import (
-    firewall_drops,
-)
+from gitmesh.host.runtimes.podman.port_forwarding import firewall_drops
 from gitmesh.host.runtimes.podman.state import ContainerDetails, PodmanContainer
-from gitmesh.host.runtimes.units import (
-    MeshOwner,
-)
+from gitmesh.host.runtimes.units import MeshOwner
 
 _RECONNECT_FAILED = "run/gitmesh/reconnected"
 """The podman IDs of containers that stayed unreachable after a network reload."""
@@ -49,11 +45,12 @@ class NetworkRepair:
         self._cached_dns_failures: Mapping[str, DnsFailure] | None = None
         self._missing_nat: Collection[NatClient] | None = None
         self._reconnected = False
+        # `obstacles` sets these, and the snapshot repeats its checks from them.
         self.public = self.bridged = False
         self.ipv6_pids: tuple[int, ...] = ()
 
     def forget_checks(self) -> None:
-        """Discard the results of the DNS and NAT checks after a container starts or stops."""
+        """Discard the results of the DNS and NAT checks, which a start, stop or reload outdates."""
         self._cached_dns_failures = self._missing_nat = None
 
     def forget_failed_reload(self, container_id: str) -> None:

@@ -28,20 +28,13 @@ from gitmesh.host.node.polling import BriefWait
 from gitmesh.host.node.port_probe import PortProbe
 from gitmesh.host.node.programs import ContainerError, podman, run, stop_container
 from gitmesh.host.runtimes import traffic_switch
-from gitmesh.host.runtimes.base import (
-    APPLIED_SINCE_BOOT,
-    Runtime,
-    RuntimeFile,
-)
+from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, Runtime, RuntimeFile
 from gitmesh.host.runtimes.boot_secrets import keep_out_of_swap
 from gitmesh.host.runtimes.container_exec import AssignmentShellOpener, enter_container
 from gitmesh.host.runtimes.data_versions import check_data_versions
 from gitmesh.host.runtimes.guard.install import is_guard_loaded, load_guard
 from gitmesh.host.runtimes.guard.port_rules import is_protected
-from gitmesh.host.runtimes.job_results import (
-    failure_result,
-    failure_time,
-)
+from gitmesh.host.runtimes.job_results import failure_result, failure_time
 from gitmesh.host.runtimes.last_run import current_output, job_output, last_run, restart_times
 from gitmesh.host.runtimes.ownership import Ownership, ownership_from_images, populate
 from gitmesh.host.runtimes.podman import manual_changes, mounts
@@ -50,10 +43,7 @@ from gitmesh.host.runtimes.podman.container_cache import ContainerCache
 from gitmesh.host.runtimes.podman.container_starter import ContainerStarter
 from gitmesh.host.runtimes.podman.download import IMAGE_WAIT_SECONDS
 from gitmesh.host.runtimes.podman.forced_stops import kill_notes, recording_kill
-from gitmesh.host.runtimes.podman.foreign_containers import (
-    ForeignContainers,
-    second_writers,
-)
+from gitmesh.host.runtimes.podman.foreign_containers import ForeignContainers, second_writers
 from gitmesh.host.runtimes.podman.health_prober import HealthProber
 from gitmesh.host.runtimes.podman.images import declared_images, fetch_image, image_environment, image_exists
 from gitmesh.host.runtimes.podman.installed_units import InstalledUnits
@@ -127,7 +117,7 @@ class PodmanRuntime:
     # --- files -----------------------------------------------------------------------------------------
 
     def items(self, filled: FilledAssignment) -> Mapping[str, RuntimeFile]:
-        """Return the assignment's units, its boot drop-in and each container's /etc/hosts, by path."""
+        """Return the assignment's units, boot drop-in, /etc/hosts files and switch scripts, by path."""
         return runtime_files(self._owner, self._printer, self._declaration, filled)
 
     def prepare(self) -> list[str]:
