@@ -52,7 +52,7 @@ ssh root@{WORLD}.7 'cd / && exec 9< var/lib/gitmesh && flock 9 &&
 
 
 @pytest.fixture(scope="module")
-def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     folder = tmp_path_factory.mktemp("lab") / "machines"
     bare = {SERVER: bare_debian("bookworm"), SECOND: bare_debian("trixie")}
     with installed_wheel() as prefix, boot_machines(folder, systems=bare) as made:
@@ -60,11 +60,26 @@ def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
         yield made
 
 
+@pytest.fixture(scope="module")
+def quick_start(machines: Lab) -> tuple[str, str]:
+    """Run `start` and `add`, and return their output and durations. A tier that runs alone needs them too."""
+    began = time.monotonic()
+    output = run_on_laptop(machines, f"{START} --isolation enforce --yes").said
+    started = time.monotonic()
+    output += run_on_laptop(machines, f"{ADD} --yes").said
+    return output, f"start {started - began:.0f} s, add {time.monotonic() - started:.0f} s"
+
+
+@pytest.fixture(scope="module")
+def booted(machines: Lab, quick_start: tuple[str, str]) -> Lab:
+    return machines
+
+
 @pytest.mark.integration
-def test_a_dry_run_leaves_the_machine_bare(booted: Lab) -> None:
-    output = run_on_laptop(booted, f"{START} --dry-run").said
+def test_a_dry_run_leaves_the_machine_bare(machines: Lab) -> None:
+    output = run_on_laptop(machines, f"{START} --dry-run").said
     assert "install --no-install-recommends" in output
-    found = booted[SERVER].shell("for each in python3 git podman gitmesh; do command -v $each; done; true")
+    found = machines[SERVER].shell("for each in python3 git podman gitmesh; do command -v $each; done; true")
     assert not found
 
 
@@ -73,13 +88,11 @@ def reveal_password(booted: Lab, node: str) -> str:
 
 
 @pytest.mark.integration
-def test_start_and_add_lead_to_a_working_sign_in(booted: Lab, capsys: pytest.CaptureFixture[str]) -> None:
-    began = time.monotonic()
-    output = run_on_laptop(booted, f"{START} --isolation enforce --yes").said
-    started = time.monotonic()
-    output += run_on_laptop(booted, f"{ADD} --yes").said
+def test_start_and_add_lead_to_a_working_sign_in(
+    booted: Lab, quick_start: tuple[str, str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    output, took = quick_start
     with capsys.disabled():
-        took = f"start {started - began:.0f} s, add {time.monotonic() - started:.0f} s"
         print(f"\nfrom a bare Debian: {took}", file=sys.stderr)  # xdist does not forward standard output
     sign_in(booted, SITE, password_in(output))
     assert not booted[SERVER].shell("find /etc /root /srv -name root.key -o -name recovery.age")
