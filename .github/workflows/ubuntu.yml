@@ -40,7 +40,7 @@ jobs:
           sudo ufw allow 22/tcp
           sudo ufw --force enable
       - name: Install gitmesh and an SSH key
-        run: |
+        run: | # zizmor: ignore[weak-keygen] the key has no passphrase, but it opens only this disposable runner
           pipx install .
           mkdir -p ~/.ssh
           ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519
