@@ -5,7 +5,6 @@ from __future__ import annotations
 import fcntl
 import multiprocessing
 import os
-import select
 import socket
 import time
 from collections.abc import Iterator
@@ -18,6 +17,7 @@ from msgspec.structs import replace
 from gitmesh.host.backup import restic_process
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository, restic_version
 from gitmesh.trust.secret import Secret
+from tests.apps.wait import wait_until
 from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.backup.storage_servers import ADDRESS, CREDENTIAL, rest_storage
 from tests.real import require
@@ -93,6 +93,13 @@ def test_concurrent_uploads_share_the_limit(
     assert sum(each.size for each in saved) / (time.monotonic() - started) < 1.3 * MIB
 
 
+def has_exited(pid: str) -> bool:
+    try:
+        return "(zombie)" in Path(f"/proc/{pid}/status").read_text()
+    except (FileNotFoundError, ProcessLookupError):
+        return True
+
+
 def test_a_killed_worker_leaves_no_suspended_restic(repository: Repository, tmp_path: Path) -> None:
     (lock := tmp_path / "cache/upload.lock").mkdir(parents=True)
     fcntl.flock(turn := os.open(lock, os.O_RDONLY), fcntl.LOCK_EX)
@@ -103,11 +110,9 @@ def test_a_killed_worker_leaves_no_suspended_restic(repository: Repository, tmp_
         time.sleep(0.1)
     while "(stopped)" not in Path(f"/proc/{child}/status").read_text():
         time.sleep(0.1)
-    restic = os.pidfd_open(int(child))
     worker.kill()
-    assert select.select([restic], [], [], 30)[0]
-    for each in (turn, restic):
-        os.close(each)
+    wait_until(lambda: has_exited(child), within=30)
+    os.close(turn)
 
 
 def test_vanished_files_are_accepted(repository: Repository, tmp_path: Path) -> None:
