@@ -122,7 +122,7 @@ def test_setting_that_only_the_overview_reads_is_deployed(world):
 
 
 @pytest.mark.parametrize("form", ["text", "markdown", "json"])
-@pytest.mark.system(except_for=["json"])
+@pytest.mark.system(except_for=["text", "json"])
 def test_plan_includes_the_warnings_that_a_change_introduces(world, form):
     def planned():
         return gitmesh("plan", "--repo", world.mesh, "--format", form)

@@ -136,7 +136,9 @@ def plan(
                 nl=False,
             )
         case _:
-            click.echo(plan_report.as_text(planned, record, verbose=verbose), nl=False)
+            # A saved plan, such as GitLab's comment, lacks the warnings that go to standard error.
+            warnings = () if sys.stdout.isatty() else change.warnings
+            click.echo(plan_report.as_text(planned, record, verbose=verbose, warnings=warnings), nl=False)
     if change.warnings and form != "json":
         from gitmesh.cli.output.refusals import print_warnings
 
