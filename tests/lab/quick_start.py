@@ -71,11 +71,15 @@ def boot_machines(
     """
     for program in ("pebble", "chromedriver", "certutil"):
         require(shutil.which(program), f"{program} is not installed")
-    servers = {SERVER: node_debian("bookworm"), SECOND: node_debian("trixie")}
+    releases = {SERVER: "bookworm", SECOND: "trixie"}
     names, networks = {LAPTOP: 9, SERVER: 7, SECOND: 4}, {SERVER: WORLD, SECOND: FAR}
     for number, name in enumerate(spares, 21):
-        names[name], networks[name], servers[name] = number, WORLD, servers[SECOND if number % 2 else SERVER]
-    servers.update(systems or {})
+        names[name], networks[name] = number, WORLD
+        releases[name] = releases[SECOND if number % 2 else SERVER]
+    servers = dict(systems or {})
+    for name, release in releases.items():
+        if name not in servers:  # building a system takes minutes
+            servers[name] = node_debian(release)
     with lab(folder, names, bare=servers, networks=networks, snapshot=snapshot) as booted:
         for machine in booted.machines.values():
             machine.write("etc/resolv.conf", "nameserver 127.0.0.1\n")  # lookups fail immediately
