@@ -7,7 +7,7 @@ import pytest
 from tests.app.publish.commands import Attempt, build_mesh
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="session")
 def snapshot(tmp_path_factory):
     world = build_mesh(tmp_path_factory.mktemp("publish") / "world")
     subprocess.run(["cp", "-a", world.folder, world.folder.with_name("snapshot")], check=True)
