@@ -261,9 +261,14 @@ CASES = {
         [Check.STATUS_ADVICE],
     ),
 }
+IN_CI = (
+    *("command ignores a setting", "merge ignores a release", "comment denies its effect"),
+    *("command fails without a cause", "plan hides a restart", "restart does nothing", "pull raises"),
+)
 
 
 @pytest.mark.parametrize("case", CASES)
+@pytest.mark.system(except_for=IN_CI)
 def test_planted_lie_is_noticed(machines, case):
     steps, plant, checks = CASES[case]
     assert play_history(machines, steps).ledger.violations == []

@@ -5,9 +5,15 @@ from functools import cache
 import pytest
 
 from tests.simulation.histories import has_violation, open_violations, play_history, stored_schedules
+from tests.simulation.oracle.ledger import Check
 
 pytestmark = pytest.mark.integration
 STORED = {each.name: each for each in stored_schedules()}
+LESSER_CHECKS = {
+    *(Check.COMMAND_FAILURE, Check.RED_COMMENT, Check.SUPERSEDED_COMMENT, Check.STATUS_FAILURE),
+    *(Check.ERROR_ADVICE, Check.STATUS_ADVICE, Check.REVERT_ADVICE, Check.ROLLBACK_REFUSAL),
+}
+"""These report a false alarm or poor advice, and never a false success."""
 
 
 class ViolationError(Exception):
@@ -15,10 +21,17 @@ class ViolationError(Exception):
 
 
 def cases():
+    """Of the schedules that share a violation of a lesser check, CI replays only the first."""
+    seen = set()
     for name, stored in STORED.items():
-        is_open = pytest.mark.xfail(reason=stored.open_fault, raises=ViolationError, strict=True)
         for violation in stored.violations:
-            yield pytest.param(name, violation, marks=[is_open] if stored.open_fault else [])
+            marks = []
+            if stored.open_fault:
+                marks.append(pytest.mark.xfail(reason=stored.open_fault, raises=ViolationError, strict=True))
+            if violation in seen and Check(violation.partition(".")[0]) in LESSER_CHECKS:
+                marks.append(pytest.mark.system)
+            seen.add(violation)
+            yield pytest.param(name, violation, marks=marks)
 
 
 @pytest.fixture(scope="module")

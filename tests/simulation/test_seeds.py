@@ -15,6 +15,8 @@ from tests.simulation.steps import STEPS
 pytestmark = pytest.mark.integration
 FIXED_SEEDS = (*range(len(OPERATIONS)), 44, 102)
 """One seed favours each operation. The last two add a forge's return, `hand` and a failing release job."""
+CI_SEEDS = (9, 10, 11, 12, 23, 44)
+"""The fixed seeds that fit into CI. Together, they draw almost every operation."""
 FRESH_SEEDS = int(os.environ.get("GITMESH_SIMULATIONS", "20"))
 SEEDS_PER_TEST = 20
 FAULTS = (
@@ -47,10 +49,12 @@ def assert_no_new_violation(machines, seed, scene):
 
 
 @pytest.mark.parametrize("seed", FIXED_SEEDS)
+@pytest.mark.system(except_for=[str(each) for each in CI_SEEDS])
 def test_claims_are_true(machines, fixed_history, seed):
     assert_no_new_violation(machines, seed, fixed_history(seed))
 
 
+@pytest.mark.system
 def test_fixed_seeds_exercise_everything(fixed_history):
     counts = Counter()
     for scene in map(fixed_history, FIXED_SEEDS):
@@ -68,6 +72,7 @@ def test_fixed_seeds_exercise_everything(fixed_history):
     assert [each for each in expected if not counts[each]] == []
 
 
+@pytest.mark.system
 def test_seed_repeats_its_history(machines, fixed_history):
     assert (
         play_history(machines, generate_schedule(FIXED_SEEDS[0])).trace == fixed_history(FIXED_SEEDS[0]).trace
