@@ -83,7 +83,7 @@ def expected(mesh: Path) -> dict[str, bytes]:
 
 @pytest.mark.parametrize("name", ENVIRONMENTS)
 @pytest.mark.rule("B22", "I1")
-@pytest.mark.system(except_for=["*-another hash seed and time zone", "refused-Turkish"])
+@pytest.mark.system(except_for=["example-another hash seed and time zone", "refused-Turkish"])
 def test_output_is_independent_of_the_environment(
     mesh: Path, expected: dict[str, bytes], locales: Path, name: str
 ) -> None:
@@ -106,6 +106,7 @@ def locales(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.rule("B22")
+@pytest.mark.system
 def test_output_is_independent_of_directory_and_umask(
     mesh: Path, expected: dict[str, bytes], tmp_path: Path
 ) -> None:
@@ -114,6 +115,7 @@ def test_output_is_independent_of_directory_and_umask(
 
 
 @pytest.mark.rule("B22")
+@pytest.mark.system
 def test_output_is_independent_of_clone_and_file_order(
     mesh: Path, expected: dict[str, bytes], tmp_path: Path
 ) -> None:

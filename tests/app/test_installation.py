@@ -84,6 +84,7 @@ class Node:
         return self.start_job().communicate()[0].strip()
 
 
+@pytest.mark.system
 def test_jobs_keep_working_during_an_upgrade_and_only_unused_builds_are_removed(tmp_path, monkeypatch):
     node, seen, wheel = Node(tmp_path, monkeypatch), set(), wheel_of("new")
     with node.start_job() as running, ThreadPoolExecutor(1) as pool:

@@ -49,12 +49,14 @@ def test_missing_file_causes_at_most_one_refusal(file: str) -> None:
 
 @pytest.mark.rule("B10")
 @pytest.mark.parametrize("file", BASE)
+@pytest.mark.system
 def test_base_mutation_causes_at_most_one_refusal(file: str) -> None:
     assert cascading_mistakes(BASE, file) == {}
 
 
 @pytest.mark.rule("B10")
 @pytest.mark.parametrize("file", [each for each in TEMPLATE_FILES if each.endswith(".yaml")])
+@pytest.mark.system
 def test_template_mutation_causes_at_most_one_refusal(file: str) -> None:
     assert cascading_mistakes(TEMPLATE_FILES, file, SAMPLE_INTERVAL) == {}
 

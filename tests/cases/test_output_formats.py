@@ -59,6 +59,7 @@ def test_every_refusal_suggests_a_fix(found: Found) -> None:
     assert all(each.answers or "expected" in each.message for each in found[1])
 
 
+@pytest.mark.system
 def test_markdown_contains_terminal_output(found: Found) -> None:
     files, refusals = found
     assert render(refusals, files, colour=False).rpartition("\n\n")[0] in markdown.render(refusals, files)

@@ -99,6 +99,7 @@ def test_doubtful_image_warns_in_check_and_fails_lint(files: dict[str, bytes], t
         ("field-unread", mesh(URL, f"{REDIS}\nunused: {{keys: {{prefix: it has none}}}}")),
     ],
 )
+@pytest.mark.system
 def test_suspicious_module_only_warns(code: str, files: dict[str, bytes], tmp_path: Path) -> None:
     found = lint(files)
     assert refusals_of(files) == found.refusals == ()

@@ -114,7 +114,6 @@ def test_harming_another_consumer_is_refused(data, step, old, new):
     assert not list(data.glob("*/*"))
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     ("edits", "values"),
     [
@@ -136,6 +135,7 @@ def test_harming_another_consumer_is_refused(data, step, old, new):
     ],
     ids=["given", "unique", "renamed"],
 )
+@pytest.mark.system
 def test_each_consumer_gets_its_own_name(data, edits, values):
     lint(catalogue(data, *edits), *RUN, *values)
     assert not list(data.glob("*/*"))

@@ -127,6 +127,7 @@ def test_c68_rewrite_permission_is_single_use_and_logged(world: World) -> None:
 
 
 @pytest.mark.rule("F5")
+@pytest.mark.system
 def test_push_from_a_shallow_clone_is_checked(world: World) -> None:
     git(world.folder, "clone", "-q", "--depth=1", world.origin, "shallow")
     shallow = world.folder / "shallow"

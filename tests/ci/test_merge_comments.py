@@ -66,6 +66,7 @@ def test_a_failure_that_is_reverted_before_it_is_posted_keeps_its_cause(scene):
     assert scene.state(bad) == "failure" and "migrate" in scene.comment(bad)
 
 
+@pytest.mark.system
 def test_a_rate_limit_delays_only_the_comment(scene, monkeypatch):
     monkeypatch.setattr("gitmesh.forge.client.time", type("NoSleep", (), {"monotonic": time.monotonic}))
     scene.mock.overrides[f"{REPOSITORY}/pulls"] = (429, {}, {"Retry-After": "25"})

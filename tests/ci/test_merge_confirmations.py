@@ -91,6 +91,7 @@ def test_a_broken_mesh_file_stops_no_comment(scene, caplog, mistake):
     assert (scene.state(bad), scene.state(revert)) == ("failure", "success")
 
 
+@pytest.mark.system
 def test_a_refused_main_is_not_resolved_again_in_every_run(scene, monkeypatch):
     scene.world.write("assignments/athens/missing.yaml", "")
     scene.merge()
@@ -181,6 +182,7 @@ def test_an_upgrade_alters_no_service(tmp_path, monkeypatch, caplog, request):
     assert settled(scene, confirmed, caplog) == "success" and "unverified" not in scene.comment(confirmed)
 
 
+@pytest.mark.system
 def test_reverting_a_rejected_file_is_done(scene, caplog):
     world = scene.world
     world.edit("modules/shop/module.yaml", ["requires", "key", "source"], "operator")
@@ -241,6 +243,7 @@ def test_a_replaced_pause_leaves_the_release_beside_it_to_be_judged(scene):
 
 @pytest.mark.parametrize("is_deployed", [True, False])
 @pytest.mark.parametrize(("fault", "state"), [("fails", "failure"), ("", "error")])
+@pytest.mark.system(except_for=["fails-failure-True", "-error-False"])
 def test_a_change_answers_for_the_services_in_which_it_is_not_replaced(scene, is_deployed, fault, state):
     scene.shop.place()
     scene.world.write("assignments/sparta/stage.yaml", "module: shop\nenvironment: staging\n")

@@ -115,9 +115,7 @@ MISTAKES = {
 
 
 @pytest.mark.parametrize("mistake", MISTAKES)
-@pytest.mark.system(
-    except_for=["a pin misspelt", "a provider taken away", "a port placed twice", "a number unquoted"]
-)
+@pytest.mark.system(except_for=["a pin misspelt"])
 def test_fix_restores_intent_and_changes_nothing_else(mesh, mistake):
     path, old, wrong, right = MISTAKES[mistake]
     file = mesh / path
@@ -286,6 +284,7 @@ def has_automatic_fix(refusal):
     return any(each["edits"] or each["command"] for each in refusal["answers"])
 
 
+@pytest.mark.system
 def test_every_refusal_has_automatic_fix_or_exemption():
     unanswered = [name for name in REFUSED if not all(map(has_automatic_fix, refusals(*load_case(name))))]
     assert unanswered == [name for name in REFUSED if name.startswith(tuple(MANUAL_FIX_CASES))]

@@ -124,6 +124,7 @@ def _find_valid_context(candidates: list[tuple[Checkout, Place]]) -> tuple[Check
 
 
 @pytest.mark.rule("G5")
+@pytest.mark.system
 def test_every_place_deploys_or_refuses_arbitrary_values() -> None:
     failures, published = [], set()
     for name, candidates in contexts().items():

@@ -265,6 +265,7 @@ def test_renaming_a_data_key_is_refused_in_old_formats(tmp_path: Path, named: st
 
 
 @pytest.mark.rule("I13")
+@pytest.mark.system
 def test_old_format_declarations_match_the_released_schema(tmp_path: Path) -> None:
     """The 0.1.0 schema rejects unknown keys."""
     schema = json.loads(Path(__file__).with_name("declaration-0.1.0.json").read_text())

@@ -204,6 +204,7 @@ def test_rotation_reaches_held_replicas_without_releasing_them(shop):
     assert counted(shop) == set(NODES)
 
 
+@pytest.mark.system
 def test_new_replica_waits_during_a_bad_release(shop):
     shop.place("delphi")
     (shop.database / "fails-2").touch()
@@ -306,6 +307,7 @@ def test_resume_ends_the_pause_of_each_copy(shop, monkeypatch):
     assert ended == ["shop@athens", "shop@delphi", "shop@sparta", "shop@sparta"]
 
 
+@pytest.mark.system
 def test_swap_during_a_bad_release_moves_only_the_jobs(shop):
     (shop.database / "fails-2").touch()
     shop.push(2)
@@ -338,6 +340,7 @@ def test_swap_during_a_bad_release_moves_only_the_jobs(shop):
     assert (shop.serving(), shop.nodes_with_jobs()) == (versions("3"), ["sparta"])
 
 
+@pytest.mark.system
 def test_new_leads_restart_no_copy(shop):
     """The IDs of the secrets change with the lead, both in a swap and after a loss."""
     shop.place(LEAD, "delphi", lead="sparta")

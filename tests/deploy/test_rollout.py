@@ -121,6 +121,7 @@ def test_new_change_restarts_the_rollout_and_needs_a_canary_report(world: World)
 
 
 @pytest.mark.rule("G16")
+@pytest.mark.system
 def test_one_approval_covers_both_rollout_stages(world: World) -> None:
     appoint_approvers(world)
     approve(world, ADA, BOB)

@@ -71,6 +71,7 @@ def test_mesh_survives_a_decomposed_accent(world: World) -> None:
 
 
 @pytest.mark.parametrize("stage", STAGES)
+@pytest.mark.system(except_for=["one file", "resolve"])
 def test_mesh_survives_an_unexpected_error(world: World, stage: str, monkeypatch: pytest.MonkeyPatch) -> None:
     module, name, is_poisoned = STAGES[stage]
     real: Callable[..., object] = getattr(module, name)

@@ -53,6 +53,7 @@ def test_pipx_install_builds_a_wheel_with_its_assets(tmp_path: Path) -> None:
 
 
 @pytest.mark.real
+@pytest.mark.system
 def test_adoption_guide_works_as_written(tmp_path: Path) -> None:
     """A fake docker reports a forge, and running.json describes a wiki."""
     steps = sections("how-to/adopt-containers.md")

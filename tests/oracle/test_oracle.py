@@ -174,6 +174,7 @@ def test_second_commit_matches_oracle(meshes: tuple[GeneratedMesh, GeneratedMesh
 @settings(max_examples=MESHES // 2, deadline=None)
 @pytest.mark.rule("B17")
 @pytest.mark.rule("B14")
+@pytest.mark.system
 def test_allocations_survive_unrelated_changes(world: GeneratedMesh, data: st.DataObject) -> None:
     first, found = _resolve(world, Record())
     if found:

@@ -95,6 +95,7 @@ def test_row_50_ordinary_commit_cannot_move_the_vault(world: World) -> None:
 
 @pytest.mark.rule("C9", "B13")
 @pytest.mark.parametrize("first", ["recover", "pull"])
+@pytest.mark.system
 def test_lost_vault_is_recovered_on_another_node(world: World, first: str) -> None:
     supply_token(world)
     world.pull("delphi")

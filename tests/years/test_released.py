@@ -260,6 +260,7 @@ def test_upgrade_restarts_nothing_and_the_shop_is_then_operated(house: ReleasedM
 @pytest.mark.real
 @pytest.mark.in_process_git
 @pytest.mark.parametrize("release", REPLICA_RELEASES)
+@pytest.mark.system(except_for=[REPLICA_RELEASES[-1]])
 def test_replica_serves_and_becomes_the_lead(house: ReleasedMesh) -> None:
     def assert_leads(lead: str) -> None:
         house.see_through()
@@ -280,6 +281,7 @@ def test_replica_serves_and_becomes_the_lead(house: ReleasedMesh) -> None:
 @pytest.mark.real
 @pytest.mark.in_process_git
 @pytest.mark.parametrize("release", REPLICA_RELEASES)
+@pytest.mark.system(except_for=[REPLICA_RELEASES[-1]])
 def test_alerts_job_continues_its_open_incident(house: ReleasedMesh) -> None:
     """A job that lost its saved state would repeat its test message, or never resolve the alert."""
     house.world.pass_time(60 * (MINUTES_AHEAD - 1))
@@ -322,7 +324,7 @@ def test_gitea_moves_and_comes_back(house: ReleasedMesh, named: bool) -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("G8")
-@pytest.mark.system(except_for=[RELEASES[0], RELEASES[-1]])
+@pytest.mark.system(except_for=[RELEASES[0]])
 def test_gitea_moves_to_directories_copied_in_advance(house: ReleasedMesh) -> None:
     secrets, there = house.gitea().secrets(), house.world.root("delphi") / "var/lib/mesh/gitea"
     shutil.copytree(house.gitea().directory().parent, there, dirs_exist_ok=True)
@@ -370,7 +372,7 @@ def test_mesh_adopts_new_formats_and_rotates_a_login(house: ReleasedMesh) -> Non
 @pytest.mark.real
 @pytest.mark.in_process_git
 @pytest.mark.parametrize("release", BACKUP_RELEASES)
-@pytest.mark.system(except_for=[BACKUP_RELEASES[0], BACKUP_RELEASES[-1]])
+@pytest.mark.system(except_for=[BACKUP_RELEASES[0]])
 def test_restore_point_of_a_release_is_restored(release: str, tmp_path: Path, monkeypatch) -> None:
     world = unpack(release, tmp_path, BACKUPS)
     cheapen_existing_keys(monkeypatch, tmp_path / STORAGE)  # the next test opens the original keys

@@ -126,7 +126,7 @@ def test_status_alerts_if_the_deployed_mesh_file_has_a_later_key(webhook, tmp_pa
 
 
 @pytest.mark.parametrize("release", [each for each in REVISIONS if can_read(each, V0_3)])
-@pytest.mark.system(except_for=[V0_3, PREVIOUS])
+@pytest.mark.system(except_for=[PREVIOUS])
 def test_releases_that_get_the_current_modules_accept_them(tmp_path_factory, release):
     program = ReleasedProgram.extract(release, tmp_path_factory.mktemp("program"))
     world = World.begin(tmp_path_factory.mktemp("world"), int(time.time()))

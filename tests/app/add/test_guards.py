@@ -71,6 +71,7 @@ def propose(world, *words):
     return add(world, "notes@athens", *words)["pull_request"]["branch"]
 
 
+@pytest.mark.system
 def test_a_repetition_keeps_its_pull_request_and_a_correction_goes_to_its_branch(world, nodes, tmp_path):
     (key := tmp_path / "key").write_text("Tulip-0123-1")
     (variables := tmp_path / "env").write_text("MODE=fast\nAPI_TOKEN=Tulip-0123-2\n")

@@ -16,7 +16,7 @@ from tests.app.publish.conditions import protect_main, pushed_branches
 from tests.cli.terminal import run_on_terminal
 from tests.world import git
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 QUESTION, WAITED = b"? [y/N]", "the wait has run"
 NO_WAIT = f"""\
@@ -67,6 +67,7 @@ def test_yes_publishes_after_the_plan_and_waits(world):
 
 
 @pytest.mark.parametrize(("answer", "expected"), [(b"n\n", 1), (b"\n", 1), (b"\x03", 130)])
+@pytest.mark.system(except_for=["n*"])
 def test_any_other_answer_keeps_the_edit(world, answer, expected):
     code, said = typed(world, "deploy", answer)
     assert code == expected and WAITED not in said and is_edit_kept(world), said
@@ -91,6 +92,7 @@ def test_a_protected_main_gets_a_pull_request(world):
 
 
 @pytest.mark.parametrize("option", ["--wait 5", "--if-changed", "--restored", "--format text", "--root /"])
+@pytest.mark.system(except_for=["--if-changed"])
 def test_an_option_selects_the_controller(world, option):
     code, said = typed(world, f"deploy {option}")
     assert code == 1 and COMMIT_AND_SYNC in said and is_edit_kept(world), said
@@ -134,6 +136,7 @@ def test_a_pipe_fails_and_is_told_the_command_for_scripts(world, monkeypatch):
     assert f"next: {COMMIT_AND_SYNC}" in CliRunner().invoke(cli, "set notes env.A=b").stdout
 
 
+@pytest.mark.system
 def test_hints_say_deploy_only_where_it_works(world):
     assert "next: gitmesh deploy\r" in typed(world, "set notes env.A=b")[1]
     assert "your edits: gitmesh deploy\r" in typed(world, "up")[1]

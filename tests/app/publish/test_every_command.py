@@ -118,6 +118,7 @@ def cases():
 
 
 @pytest.mark.parametrize(("command", "condition"), list(cases()))
+@pytest.mark.system(except_for=["a_password-*", "*-add", "*-release"])
 def test_publishing(attempt, command, condition):
     condition(attempt, command, git(attempt.world.mesh, "rev-parse", "HEAD"))
 
@@ -126,7 +127,7 @@ def test_publishing(attempt, command, condition):
     "command", [each for each in COMMANDS if each.resumes_commits], ids=lambda each: each.name
 )
 @pytest.mark.rule("I12")
-@pytest.mark.system(except_for=["add", "restore", "upgrade"])
+@pytest.mark.system(except_for=["add"])
 def test_unpushed_commits_are_recognised_by_content(attempt, command):
     world, start = attempt.world, git(attempt.world.mesh, "rev-parse", "HEAD")
     run(attempt, command)

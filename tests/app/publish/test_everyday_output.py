@@ -9,7 +9,7 @@ from gitmesh.cli.main import cli
 from gitmesh.core.model.plan_steps import Verb
 from tests.world import git
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 STEPS = [each.value for each in Verb if "-" in each.value]
 NOUNS = "declarations?|(?<!DNS )records?|identity|identities|generations?|assignments?|reads-as"
@@ -49,6 +49,7 @@ def world(attempt):
     return attempt.world
 
 
+@pytest.mark.system
 def test_default_output_has_no_internal_terms(world):
     lines = [*READS, "add miniflux@sparta --dry-run", "sync --wait=1"]
     outputs = [output_of(world, line) for line in lines]

@@ -65,6 +65,7 @@ def cases():
 
 
 @pytest.mark.parametrize(("state", "work", "line"), list(cases()))
+@pytest.mark.system(except_for=["*-sync", "*-commit"])
 def test_advice_leads_to_success_and_undoes_nothing(attempt, gitmesh, state, work, line):
     world = attempt.world
     shell(folder := state(world), work)
@@ -85,6 +86,7 @@ def test_advice_leads_to_success_and_undoes_nothing(attempt, gitmesh, state, wor
 
 
 @pytest.mark.parametrize("line", ["check", "set shop env.A=b", "plan", "status"])
+@pytest.mark.system(except_for=["status"])
 def test_a_branch_is_rebased_without_the_discarded_history(attempt, gitmesh, line):
     world = attempt.world
     folder = states.rewritten(world)
@@ -97,6 +99,7 @@ def test_a_branch_is_rebased_without_the_discarded_history(attempt, gitmesh, lin
 
 
 @pytest.mark.parametrize("state", states.PARTIAL[1:], ids=lambda each: each.__name__)
+@pytest.mark.system
 def test_status_brings_a_commit_onto_main(attempt, gitmesh, state):
     shell(folder := state(attempt.world), f"sed -i s/hello/hi/ {ASSIGNMENT}; git commit -qam Mine")
     assert follow(folder, gitmesh(folder, "status").output)
@@ -106,6 +109,7 @@ def test_status_brings_a_commit_onto_main(attempt, gitmesh, state):
 
 @pytest.mark.parametrize("line", ["sync", "sync --commit", f"{SET} --sync"])
 @pytest.mark.parametrize("choice", [0, 1], ids=["publish", "keep"])
+@pytest.mark.system(except_for=["publish-sync*"])
 def test_the_operators_own_rewrite_is_their_choice(attempt, gitmesh, line, choice):
     world, leak = attempt.world, states.LEAK
     shell(world.mesh, f"touch {leak} mine.txt; git add -A; git commit -qm Leak; git push -q")
@@ -128,6 +132,7 @@ def test_the_pull_after_a_merge_drops_a_discarded_commit(attempt, gitmesh):
 
 
 @pytest.mark.parametrize("state", [*states.REWRITTEN, *states.PARTIAL], ids=lambda each: each.__name__)
+@pytest.mark.system(except_for=["rewound", "shallow"])
 def test_the_update_before_a_signature_brings_main(attempt, gitmesh, state):
     world = attempt.world
     folder = state(world)
@@ -169,6 +174,7 @@ def test_the_controller_does_not_copy_a_moved_mesh_back(attempt):
 
 
 @pytest.mark.parametrize("state", [states.ordinary, *states.PARTIAL], ids=lambda each: each.__name__)
+@pytest.mark.system
 def test_a_deployed_trust_root_is_restored_without_history(attempt, gitmesh, state):
     world, path = attempt.world, "trust/2.root.json"
     assert (

@@ -241,6 +241,7 @@ def test_every_suggested_command_is_listed():
 
 @pytest.mark.integration
 @pytest.mark.parametrize("state", EVERY_STATE, ids=lambda each: each.__name__)
+@pytest.mark.system(except_for=["ordinary", "rewound"])
 def test_each_command_works_and_undoes_nothing(state, tmp_path, monkeypatch):
     team = Team.create(tmp_path / "team", {**FILES, ".sops.yaml": "", "trust/1.root.json": ""})
     team.commit({"README.md": "The second commit\n"})
@@ -285,9 +286,9 @@ def test_a_comments_revert_never_empties_a_shallow_clone(tmp_path, is_merge):
     assert not git(team.mesh, "diff", base, "HEAD")
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("pattern", ["modules/our logo.png", "*.png"])
 @pytest.mark.parametrize("is_downloaded", [True, False])
+@pytest.mark.system
 def test_a_file_leaves_git_lfs_with_its_content(tmp_path, pattern, is_downloaded):
     require(shutil.which("git-lfs"), "git-lfs is not installed")
     team, path = Team.create(tmp_path), "modules/our logo.png"

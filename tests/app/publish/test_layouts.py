@@ -81,6 +81,7 @@ def test_an_edit_still_works_and_suggests_no_commit(attempt, state):
 
 
 @pytest.mark.parametrize("state", [*states.UNSUPPORTED, *states.PARTIAL, states.rewritten], ids=by_name)
+@pytest.mark.system
 def test_check_and_doctor_name_only_real_limits(attempt, monkeypatch, state):
     monkeypatch.chdir(state(attempt.world))
     is_unsupported = state in states.UNSUPPORTED

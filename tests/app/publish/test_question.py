@@ -131,6 +131,7 @@ def test_an_edit_works_offline(asked):
 
 
 @pytest.mark.parametrize("name", ["add", "release", "restore", "backup_enable"])
+@pytest.mark.system(except_for=["add", "restore"])
 def test_an_operation_asks_once(asked, name):
     asked.is_confirmed, asked.typed = False, "n\n"
     assert getattr(asked, name)() == 1 and asked.output.count("? [") == 1, asked.output

@@ -94,7 +94,7 @@ def add_a_past(attempt):
     assert attempt.gitmesh("trust renew") == 0
 
 
-@pytest.mark.integration
+@pytest.mark.system
 def test_a_dry_run_changes_nothing_in_a_mesh_with_a_past(attempt: Attempt):
     add_a_past(attempt)
     folder = attempt.world.folder
@@ -160,8 +160,8 @@ def test_an_option_that_cannot_be_honoured_is_refused_first(line, tmp_path, monk
     assert done.exit_code == 2 and line.split()[-1] in done.stderr
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("name", ["backup_enable", "restore", "upgrade", "sync_commit"])
+@pytest.mark.system
 def test_an_operation_proposes_its_change_with_pr(attempt: Attempt, name):
     main, attempt.options = git(attempt.world.bare, "rev-parse", "main"), "--pr"
     assert getattr(attempt, name)() == (75 if name == "upgrade" else 0), attempt.output

@@ -103,6 +103,7 @@ def test_database_stays_at_its_source_if_the_reports_are_lost_too(site):
 
 @pytest.mark.parametrize("has_arrived", [False, True], ids=["unarrived", "arrived"])
 @pytest.mark.integration
+@pytest.mark.system(except_for=["arrived"])
 def test_server_that_was_leaving_the_lost_node_is_replayed_unless_it_has_arrived(site, has_arrived):
     site.begin(applications="athens", server="delphi", spare=["sparta"])
     site.move_server("sparta", *["sparta", "athens", "delphi", "sparta"] * has_arrived)

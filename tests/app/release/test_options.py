@@ -104,6 +104,7 @@ def test_later_release_applies_new_options_and_accepts_the_first_ones(shop):
     assert not shop.release("shop", *first)["changed"]
 
 
+@pytest.mark.system
 def test_later_release_lets_two_services_call_each_other(shop):
     shop.world.edit("mesh.yaml", ["gitmesh"], __version__)
     shop.world.commit_push()
@@ -116,6 +117,7 @@ def test_later_release_lets_two_services_call_each_other(shop):
     assert assignments["shop@athens"].pins["api"] == "api@athens"
 
 
+@pytest.mark.system
 def test_a_proposed_first_release_takes_corrected_options(shop):
     def propose(*words):
         return shop.release("shop", "--yes", "--pr", *words, code=75)["pull_request"]["branch"]
@@ -153,6 +155,7 @@ def test_a_service_that_is_added_during_the_build_is_not_replaced(shop, monkeypa
     assert (done.exit_code, json.loads(done.stdout)["error"]["command"]) == (1, "gitmesh history shop-test")
 
 
+@pytest.mark.system
 def test_new_options_are_confirmed_in_a_terminal_before_the_push(shop, monkeypatch):
     shop.release("shop", "--yes")
     shop.steps, before, command = [], shop.main(), shop.command("shop", "--with=postgres")
@@ -261,6 +264,7 @@ def test_variables_are_checked_before_the_build_and_loaded_from_a_file(shop, tmp
     assert "GMCANARY" not in git(shop.world.bare, "log", "--patch", "main")
 
 
+@pytest.mark.system
 def test_every_release_warns_about_variables_of_the_image(shop, tmp_path, monkeypatch):
     warn = Mock(return_value=())
     monkeypatch.setattr("gitmesh.app.keys.variable_file.production_warnings", warn)
@@ -287,6 +291,7 @@ def test_file_of_variables_in_the_build_context_is_reported(shop):
     assert "app/settings" in warning
 
 
+@pytest.mark.system
 def test_equal_digest_commits_nothing_and_ports_are_compared_with_the_module(shop):
     first, main = shop.release("shop", "--yes"), shop.main()
     commit(write_mesh(shop.folder, {"README": "unrelated"}))
@@ -330,6 +335,7 @@ def test_options_for_a_stopped_service_are_refused_before_the_build(shop, monkey
     assert (done.exit_code, shop.steps) == (3, [])
 
 
+@pytest.mark.system
 def test_release_closes_the_earlier_pull_request_unless_it_is_a_rerun_or_has_options(shop, monkeypatch):
     def propose(day, *words):
         monkeypatch.setenv("GIT_COMMITTER_DATE", f"2026-01-0{day}T00:00:00Z")
@@ -386,6 +392,7 @@ def test_doubtful_value_in_a_command_is_released_with_a_warning(shop):
 
 
 @pytest.mark.parametrize("option", ["--from-file=", "--secret=env.KEY="])
+@pytest.mark.system(except_for=["--from-file="])
 def test_image_with_a_file_of_secrets_is_not_built(shop, option):
     files = {"Dockerfile": 'FROM scratch\nCOPY [".","/app"]\n', "values": "DB_PASSWORD=Tulip7x\n"}
     commit(write_mesh(shop.folder, files))
@@ -435,6 +442,7 @@ del FRAMEWORK_RECIPES["Deploy Django with a hand-written module"]  # tests/lab/t
 
 
 @pytest.mark.parametrize("framework", FRAMEWORK_RECIPES)
+@pytest.mark.system(except_for=["Django"])
 def test_documented_command_delivers_its_variables(shop, framework, monkeypatch):
     (recipe,) = FRAMEWORK_RECIPES[framework]
     words = shlex.split(recipe.replace("\\\n", ""))[4:]
@@ -472,6 +480,7 @@ def test_mistakes_are_refused_before_the_first_build(shop):
     assert "GMCANARY" not in json.dumps(shop.refuse("shop", *options, exposed, code=3))
 
 
+@pytest.mark.system
 def test_later_release_maps_a_new_database_and_no_sample_file_overrides_it(shop, tmp_path):
     (sample := tmp_path / "sample").write_text("DB_HOST=127.0.0.1\n")
     shop.release("shop", "--worker=work", f"--from-file={sample}", "--map=SITE=${web:name}", "--yes")
@@ -534,6 +543,7 @@ def test_literal_that_looks_like_a_reference_stays_literal_with_a_warning(shop):
     assert "${database:user}" in git(shop.world.bare, "show", "main:assignments/athens/shop.yaml")
 
 
+@pytest.mark.system
 def test_later_release_switches_from_the_private_redis_to_the_shared_queue(shop):
     shop.images.push("library/redis:7", ["amd64"])
     shop.world.edit("mesh.yaml", ["gitmesh"], __version__)
@@ -558,6 +568,7 @@ def test_later_release_switches_from_the_private_redis_to_the_shared_queue(shop)
     ("option", "server"),
     [("--with=postgres", "redis@sparta"), ("--environment=staging", "redis-staging@athens")],
 )
+@pytest.mark.system
 def test_new_queue_joins_the_database_only_in_production(shop, option, server):
     shop.images.push("library/redis:7", ["amd64"])
     shop.world.edit("mesh.yaml", ["gitmesh"], __version__)

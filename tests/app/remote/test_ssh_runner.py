@@ -69,6 +69,7 @@ def options(tmp_path: Path) -> Iterator[tuple[str, ...]]:
         ("git-only", LoginRejectedError, "unrecognized command"),  # the message quotes the whole command
     ],
 )
+@pytest.mark.system(except_for=["*-"])
 def test_failed_login(
     options: tuple[str, ...], jump: str, host: str, error: type[SshError], reason: str
 ) -> None:

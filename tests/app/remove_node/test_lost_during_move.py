@@ -205,7 +205,7 @@ def test_server_that_has_run_on_the_lost_node_is_replayed_from_there(site, is_re
 
 
 @pytest.mark.parametrize("pulls", [(), VOTED], ids=["unstarted", "voted"])
-@pytest.mark.system(except_for=["voted"])
+@pytest.mark.system
 def test_server_that_was_leaving_the_lost_node_is_replayed_at_its_destination(site, pulls):
     begin_on_athens(site)
     site.move_server("sparta", *pulls)
@@ -228,6 +228,7 @@ def test_server_that_was_leaving_the_lost_node_is_replayed_at_its_destination(si
 
 
 @pytest.mark.parametrize("case", ["mount-point", "format-0.6.0"])
+@pytest.mark.system(except_for=["mount-point"])
 def test_old_copy_is_kept_if_its_directory_cannot_be_renamed(site, case):
     rows = begin_on_athens(site)
     if case == "mount-point":
@@ -252,7 +253,7 @@ def test_old_copy_is_kept_if_its_directory_cannot_be_renamed(site, case):
 
 
 @pytest.mark.parametrize("ends", [False, True], ids=["stuck", "ending"])
-@pytest.mark.system(except_for=["stuck"])
+@pytest.mark.system
 def test_application_that_is_busy_with_its_own_move_blocks_no_other_and_follows(site, ends):
     lose_server(site)
     obstacle = site.world.root("athens") / "srv/wiki/other"

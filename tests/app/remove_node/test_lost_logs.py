@@ -297,6 +297,7 @@ def test_merged_server_lends_its_password_until_the_restores_end(tmp_path, monke
     ("state", "to"),
     [("at-rest", "athens"), ("moving", "athens"), ("path-taken", "delphi"), ("has-servers", "athens")],
 )
+@pytest.mark.system(except_for=["at-rest-*"])
 def test_what_if_status_and_the_alert_print_one_complete_repair(tmp_path, monkeypatch, state, to):
     world = begin(tmp_path)
     if state == "path-taken":

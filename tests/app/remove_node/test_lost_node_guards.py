@@ -129,6 +129,7 @@ def test_planned_move_to_the_lost_node_is_cancelled_first(world):
 
 
 @pytest.mark.usefixtures("unreachable")
+@pytest.mark.system
 def test_lost_edge_moves_with_its_seat(world):
     world.edit("nodes/athens.yaml", ["public"], "athens.example.org")
     assert gitmesh("move", "caddy", "athens", "--repo", world.mesh).exit_code == 0
@@ -152,6 +153,7 @@ def test_refused_service_stays_and_the_others_move(world):
     assert {"gitea@athens", "wiki@sparta"} <= plan.restored.mesh.assignments.keys()
 
 
+@pytest.mark.system
 def test_commands_point_to_the_lost_option(world, monkeypatch):
     monkeypatch.setattr(ShellStep, "run", Mock(side_effect=HostDownError("no answer", "timed out", "ssh")))
     assert run(world, "gitmesh node remove athens --to sparta --dry-run")[1]["error"]["command"] == LOST
@@ -217,6 +219,7 @@ def test_alert_about_missing_data_starts_with_the_restore(subject, moving, expec
 
 @pytest.mark.parametrize("is_merged", [False, True])
 @pytest.mark.parametrize("is_lost", [False, True])
+@pytest.mark.system(except_for=["True-True"])
 def test_open_final_point_does_not_block_the_removal_of_its_server(world, is_lost, is_merged):
     if is_merged:
         world.write("assignments/delphi/postgres.yaml", "{}\n")

@@ -102,6 +102,7 @@ def test_stopped_service_loses_nothing_only_once_its_last_writes_are_saved(site,
 
 @pytest.mark.usefixtures("stop_daemons")
 @pytest.mark.parametrize("arrives", [False, True])
+@pytest.mark.system(except_for=["True"])
 def test_service_that_was_moving_away_is_restored_unless_it_arrives(site, monkeypatch, arrives):
     newest = site.points(NOTES)[-1]
     site.deploy("move notes@athens delphi", pull=["athens", "delphi", "athens"])
@@ -125,6 +126,7 @@ def test_resumed_removal_asks_again_about_a_service_that_was_moving_away(site, m
 
 
 @pytest.mark.usefixtures("stop_daemons")
+@pytest.mark.system
 def test_service_that_was_moving_to_the_lost_node_keeps_its_data_and_path(site):
     moves = ("move diary athens", "place diary@athens data /srv/diary")
     site.deploy(*moves, pull=["sparta", "athens", "sparta"])
@@ -150,6 +152,7 @@ def test_printed_repair_finishes_if_the_lost_node_was_replacing_another(site):
     assert site.note(NOTES).read_text() == "notes live" and NOTES in site.main().assignments
 
 
+@pytest.mark.system
 def test_skipped_service_is_named_first_and_restored_by_a_later_run(site):
     site.deploy("place notes@athens data /var/lib/mesh/diary/data", pull=[])
     site.off = {"athens"}

@@ -57,6 +57,7 @@ def test_databases_are_transferred_and_the_old_server_ends_with_its_node(
     assert removal(world).checkout.record.holders["mesh-store"] == NEW
 
 
+@pytest.mark.system
 def test_cancel_returns_the_databases(world: World) -> None:
     deploy(world, removal(world).with_services_returned())
     assert removal(world).databases == {("gitea@athens", "database"): OLD, ("gitea@sparta", "database"): OLD}

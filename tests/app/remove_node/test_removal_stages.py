@@ -56,6 +56,7 @@ def machines(monkeypatch):
 
 @pytest.mark.parametrize("old", ["athens", "delphi"])
 @pytest.mark.usefixtures("machines")
+@pytest.mark.system(except_for=["athens"])
 def test_node_keeps_its_roles_and_stays_active_until_its_services_run(site, monkeypatch, old):
     monkeypatch.setattr(RoleMove, "write", lambda _: pytest.fail("the roles moved"))
     stuck = Mock(running=Mock(side_effect=CommandError("stuck")))

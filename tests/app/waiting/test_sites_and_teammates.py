@@ -45,7 +45,7 @@ from tests.app.waiting.shop_mesh import (
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.small_mesh import commit, git, write_mesh
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 SCHEMA = json.loads((asset("schemas") / "synced.json").read_text())
 ROUTE = "contracts/route.yaml"
@@ -137,6 +137,7 @@ def test_a_gateway_error_fails_the_change_unless_it_ends_soon(change, site, node
 
 
 @pytest.mark.parametrize("response", [answer(200, None), answer(502, None), socket.gaierror()])
+@pytest.mark.system(except_for=["set-*"])
 def test_an_unverified_site_only_warns_while_the_edge_is_up(change, site, nodes, response):
     site.side_effect = [response] * 20
     result = change(0)
@@ -157,6 +158,7 @@ def test_an_unverified_site_only_warns_while_the_edge_is_up(change, site, nodes,
         ("failed", [failed(EDGE, Reason.CONTAINER_ENDED)], 1, f"logs {EDGE}"),
     ],
 )
+@pytest.mark.system(except_for=["set-*"])
 def test_the_last_hint_is_for_the_edge_that_is_out(change, site, nodes, state, conditions, code, fix):
     site.side_effect = ConnectionRefusedError
     nodes.report(reports(delphi={"conditions": conditions, "assignments": runs(VAULT) | {EDGE: state}}))
@@ -413,6 +415,7 @@ def test_a_later_commit_that_keeps_the_change_is_no_failure(change, team, nodes)
 
 
 @pytest.mark.parametrize("form", ["json", "text"])
+@pytest.mark.system(except_for=["set-*"])
 def test_a_replaced_image_or_setting_fails_the_change(change, team, nodes, form):
     theirs = {MODULE: module(THEIRS), ASSIGNMENT: f"{MESH[ASSIGNMENT]}  title: Closed\n"}
     nodes.report(pushing(team, theirs, THEIRS))

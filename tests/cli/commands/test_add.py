@@ -138,6 +138,7 @@ def last_pushed_commit(world: World, branch: str = "main") -> list[str]:
     return git(world.bare, "show", "--name-only", "--format=%s", branch).split()
 
 
+@pytest.mark.system
 def test_prints_address_user_and_password_once(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
     mesh.edit("mesh.yaml", ["timezone"], "UTC")
     git(mesh.mesh, "add", "mesh.yaml")

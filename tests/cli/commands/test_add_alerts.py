@@ -230,12 +230,14 @@ def test_start_offers_alerts_which_follow_a_move(mesh, monkeypatch):
         assert not run_job(mesh, "sparta").errors and len(hook.texts()) == 1
 
 
+@pytest.mark.system
 def test_set_option_chooses_the_watcher(mesh, network, tmp_path):
     with serving_webhook() as hook:
         add(mesh, "alerts", "--yes", "--set", "replicas=sparta", secret(tmp_path, "webhook", hook.url))
     assert open_mesh(mesh.mesh).mesh.assignments["alerts@athens"].replicas == ("sparta",)
 
 
+@pytest.mark.system
 def test_watcher_reports_only_the_loss_of_the_alerting_node(mesh, network, tmp_path):
     def minutes(count, node="delphi", step=60):
         for _ in range(count):
@@ -290,6 +292,7 @@ def test_move_swaps_the_roles_without_a_false_resolution(mesh, tmp_path):
         assert hook.heard == []
 
 
+@pytest.mark.system
 def test_default_is_a_new_url_only_after_a_failed_test(mesh, tmp_path, monkeypatch):
     with serving_webhook() as wrong, serving_webhook() as right:
         wrong.code = 404

@@ -159,6 +159,7 @@ def test_same_image_takes_a_forgotten_database_and_a_file_of_variables(mesh, reg
     assert ({*web.env}, {*web.env_file}) == ({"PORT", "MODE"}, {"SECRET_KEY", "DATABASE_URL"})
 
 
+@pytest.mark.system
 def test_one_option_connects_an_application_to_a_private_service_in_each_environment(mesh, registry):
     registry.push("example/storefront:1.4", **WEB)
     mesh.edit("mesh.yaml", ["gitmesh"], __version__)
@@ -349,6 +350,7 @@ def test_caller_pushes_after_the_confirmation_and_before_the_commit(mesh):
 
 
 @pytest.mark.rule("G21")
+@pytest.mark.system
 def test_hosted_server_serves_only_the_services_that_choose_it(mesh, registry, tmp_path):
     registry.push("example/storefront:1.4", **WEB)
     (password := tmp_path / "password").write_text("of the administrator")
@@ -379,6 +381,7 @@ def test_total_of_a_hosted_server_is_asked_for(mesh):
 
 
 @pytest.mark.rule("G21")
+@pytest.mark.system
 def test_hosted_server_on_the_node_is_used_only_after_a_question_or_a_warning(
     mesh, registry, tmp_path, monkeypatch
 ):

@@ -262,6 +262,7 @@ def test_late_symptom_does_not_bring_its_cause_back(started):
     assert started.minutes(1) == []
 
 
+@pytest.mark.system
 def test_deployments_neither_prolong_an_incident_nor_hide_the_next(started):
     crash = "incident: gitea@athens (outage)"
     for expected in ([([crash], [])], [([("again", crash)], [])]):
@@ -285,6 +286,7 @@ def test_site_that_outlasts_its_cause_has_its_own_alert(started):
     assert started.minutes(4) == [([SITE_FAILS], [])]
 
 
+@pytest.mark.system
 def test_site_that_fails_long_after_a_container_has_its_own_alert(started):
     started.report("athens", failure(Reason.CONTAINER_ENDED))
     started.run()
@@ -531,6 +533,7 @@ def test_first_run_on_a_disk_without_inodes(watch, real_git, monkeypatch):
     assert watch.minutes(2) == [(["test: ", DISK_FULL], [])] and watch.network.agents
 
 
+@pytest.mark.system
 def test_damaged_clone_is_recreated(started, real_git):
     git_dir = started.world.root("athens") / "var/lib/gitmesh/alerts/clone/.git"
     for pattern in ("index", "HEAD", "config", "refs/remotes/origin/main", "objects/*/*"):

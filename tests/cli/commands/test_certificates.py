@@ -66,6 +66,7 @@ def test_caddy_loads_only_the_canonical_form(tmp_path, set_up):
         assert (done.returncode == 0) == (pem == CANONICAL), done.stderr
 
 
+@pytest.mark.system
 def test_certificate_is_stored_in_canonical_form(world, monkeypatch):
     monkeypatch.setattr("gitmesh.host.fill.holes.repair_pem", lambda pem: pem)  # as in 0.3.0
     for name, pem in DAMAGED.items():

@@ -151,6 +151,7 @@ def test_the_report_changes_only_with_the_state_and_disabling_leaves_nothing(sit
     assert not site.snapshots()
 
 
+@pytest.mark.system
 def test_a_stopped_server_is_saved_and_a_removed_one_expires(site):
     shutil.rmtree(site.world.root("athens") / "run/gitmesh/log")  # a reboot
     assert site.pull()[0].state is LogState.SAVING

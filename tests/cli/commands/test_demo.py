@@ -87,6 +87,7 @@ def test_demo_ends_healthy_with_the_installed_servers(
 
 
 @pytest.mark.real
+@pytest.mark.system
 def test_demo_resumes_with_a_replica_on_the_overviews_address(folder: Path, monkeypatch) -> None:
     """A replica takes a node's last port, and delphi has the overview's address."""
     create, serve, deadline = DemoMesh.create, DemoNodes.serve, time.monotonic() + 300
@@ -127,14 +128,8 @@ def test_demo_fails_if_origin_accepts_a_push_that_does_not_resolve(folder: Path,
 
 
 @pytest.mark.real
-@pytest.mark.parametrize(
-    "number",
-    [
-        signal.SIGINT,
-        pytest.param(signal.SIGTERM, marks=pytest.mark.system),
-        pytest.param(signal.SIGHUP, marks=pytest.mark.system),
-    ],
-)
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.system
 def test_signal_stops_every_server(folder: Path, number: signal.Signals) -> None:
     command = [sys.executable, "-m", "gitmesh", "demo", "--keep", str(folder)]
     with subprocess.Popen(

@@ -387,6 +387,7 @@ def test_status_advises_only_a_rollback_that_works(world):
         ("operation", ["rotate"], 3),
     ],
 )
+@pytest.mark.system(except_for=["release-*", "operation-*"])
 def test_rollback_skips_an_operation_that_is_not_at_fault(world, monkeypatch, fault, operations, code):
     def run_for_a_while():
         for _ in range(2):
@@ -448,6 +449,7 @@ def test_rollback_skips_what_no_node_has_run(world):
     assert not changed_since(world, good)
 
 
+@pytest.mark.system
 def test_a_change_that_only_reaches_a_provider_counts_as_served(world):
     write_version(world, 1, more="requires: {database: {module: postgres-database}}\n")
     commits = []
@@ -469,6 +471,7 @@ def test_rollback_says_if_its_target_has_not_served(world):
 
 
 @pytest.mark.rule("G6")
+@pytest.mark.system
 def test_outcomes_survive_a_revocation_and_a_move(world):
     (world.mesh / "assignments/athens/gitea.yaml").unlink()
     good, bad = release(world, 1), release(world, 2, "bad")
@@ -488,6 +491,7 @@ def test_outcomes_survive_a_revocation_and_a_move(world):
     assert changed_since(world, "HEAD") == ["modules/web/module.yaml"]
 
 
+@pytest.mark.system
 def test_a_rotation_keeps_its_outcome(world):
     requires, greeting = "requires: {key: {module: secret}}\n", "good, KEY: {file: '${key:value}'}"
 

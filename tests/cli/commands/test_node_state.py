@@ -280,6 +280,7 @@ def test_a_revoked_node_does_not_come_back_with_its_old_key(world: World) -> Non
 
 
 @pytest.mark.rule("G14")
+@pytest.mark.system
 def test_a_provider_that_is_replaced_sets_its_logins_again(world: World) -> None:
     """The new machine's backend has no logins, so earlier confirmations no longer apply."""
     world.confirm("sparta", {DATABASE: 1})

@@ -212,6 +212,7 @@ def test_deploy_expiry_notifies_a_week_ahead(world: World, webhook: Webhook) -> 
 
 
 @pytest.mark.rule("S14", "G10")
+@pytest.mark.system
 def test_root_expiry_notification_schedule(world: World, webhook: Webhook) -> None:
     """Root signers need timely warning even if nobody has checked the mesh for years."""
     run_notify(world)
@@ -242,6 +243,7 @@ def test_root_expiry_notification_schedule(world: World, webhook: Webhook) -> No
     ]
 
 
+@pytest.mark.system
 def test_documented_cron_line_alerts_when_origin_is_unreachable(
     world: World, webhook: Webhook, tmp_path: Path
 ) -> None:
@@ -332,7 +334,7 @@ def test_ntfy_shows_plain_text(tmp_path, count):
 
 @pytest.mark.parametrize("has_memory", [True, False])
 @with_private_mounts
-@pytest.mark.system(except_for=["True"])
+@pytest.mark.system
 def test_full_disk_under_cron_is_one_alert(world, webhook, tmp_path, monkeypatch, has_memory):
     """The clone, the history and the temporary files share the disk. A Mac has no folder in memory."""
     memory = tmp_path / "shm"

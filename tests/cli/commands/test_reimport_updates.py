@@ -155,6 +155,7 @@ def test_secret_can_become_first_start_only(mesh):
         "extra: {image: x/e:1, restart: always, volumes: ['./e:/data'], environment: {E_SECRET: GMCANARY1}}",
     ],
 )
+@pytest.mark.system
 def test_reimport_matches_fresh_import(mesh, name, override):
     folder = write_template(shared("templates") / name, mesh.parent / name).folder
     fresh = shutil.copytree(mesh, mesh.parent / "fresh")

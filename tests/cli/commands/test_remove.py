@@ -16,6 +16,7 @@ __all__ = ["world"]
 pytestmark = [pytest.mark.integration, pytest.mark.rule("G3")]
 
 
+@pytest.mark.system
 def test_a_node_can_be_emptied_repeatedly(world: World) -> None:
     deploy(world, "remove gitea")
     assert not open_mesh(world.mesh).mesh.allow_drop

@@ -16,6 +16,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.rule("B26")]
 EDGES = ("delphi", "sparta")
 
 
+@pytest.mark.system
 def test_requests_of_every_edge(world, tmp_path, monkeypatch):
     world.edit("mesh.yaml", ["gitmesh"], __version__)
     world.edit("mesh.yaml", [REQUEST_LOG], True)

@@ -68,6 +68,7 @@ def test_neither_place_of_an_unfinished_move_is_called_the_older_copy(world, mov
 
 
 @pytest.mark.parametrize("claim", ["place data /srv/x", "place http 8099", "set web.name x.example.org"])
+@pytest.mark.system
 def test_main_has_priority_before_deploy_is_fetched(world, claim):
     verb, name, value = claim.split()
     run(world, verb, "vaultwarden@athens", name, value)

@@ -238,6 +238,7 @@ def other(site):
         yield other
 
 
+@pytest.mark.system
 def test_second_after_a_handover_is_restored_before_the_record_has_it(site, other):
     def sql(statement):
         login = ("postgres", secret(site.world, "other@sparta.superuser"), "shop_athens")
@@ -260,6 +261,7 @@ def test_second_after_a_handover_is_restored_before_the_record_has_it(site, othe
 
 
 @pytest.mark.usefixtures("other")
+@pytest.mark.system
 def test_second_during_a_move_back_is_not_read_from_the_outdated_copy(site):
     world = site.world
     pin(site, "other", "shop")
@@ -278,6 +280,7 @@ def test_second_during_a_move_back_is_not_read_from_the_outdated_copy(site):
     assert not site.settle() and site.orders("shop") == [1, 2]
 
 
+@pytest.mark.system
 def test_log_is_replayed_with_the_image_that_brought_an_extension(site, monkeypatch, tmp_path):
     """The base's image is a copy of this machine's PostgreSQL without `hstore`."""
     binaries, plain = Path(find_postgres()).resolve(), tmp_path / "plain"

@@ -98,6 +98,7 @@ def test_only_eligible_key_is_default_recipient(tmp_path: Path) -> None:
 
 @pytest.mark.rule("F3", "C10")
 @pytest.mark.parametrize("to", ["alice", "recovery"])
+@pytest.mark.system(except_for=["alice"])
 def test_only_recipient_can_open_revealed_secret(world: World, people: dict[str, SshSigner], to: str) -> None:
     alice = people["alice"]
     named = pub(alice) if to == "alice" else world.trusted_root().recovery.age[0]

@@ -149,6 +149,7 @@ def test_repeating_a_rollback_changes_nothing(world: World) -> None:
     assert "env.A" not in open_mesh(world.mesh).mesh.assignments["gitea@athens"].values
 
 
+@pytest.mark.system
 def test_a_manual_return_is_undone_after_confirmation(world: World) -> None:
     _, second, _ = (deploy(world, f"set gitea@athens env.A {each}") for each in "121")
     roll_back(world, code=2)
@@ -242,6 +243,7 @@ def test_a_configuration_from_before_a_node_was_renamed(world: World) -> None:
     ("later", "warnings"),
     [("stop gitea", 0), (f"rotate {DATABASE}", 1), ("set gitea@athens env.KEY --secret", 1)],
 )
+@pytest.mark.system(except_for=["rotate *"])
 def test_stops_and_secrets_stay(world: World, later: str, warnings: int) -> None:
     good = deploy(world, "set gitea@athens env.KEY --secret", secret="the-first-value")
     deploy(world, "set gitea@athens env.A 1")
@@ -296,6 +298,7 @@ containers:
 
 
 @pytest.mark.rule("G6")
+@pytest.mark.system
 def test_every_key_of_set_is_listed_and_undone(world: World) -> None:
     world.write("modules/shop/module.yaml", SHOP_MODULE)
     world.write("assignments/athens/shop.yaml", "values: {title: a, web.name: shop.example.org}\n")
@@ -402,6 +405,7 @@ def test_a_change_that_no_rollback_restores_is_not_skipped(world: World) -> None
 @pytest.mark.parametrize(
     "command", ["move postgres delphi", "move caddy sparta", "place postgres sql 6543", ""]
 )
+@pytest.mark.system(except_for=["move postgres *"])
 def test_a_providers_new_address_is_no_change_of_its_consumers(world: World, command: str) -> None:
     changed = deploy(world, "set gitea env.A=1")
     if not command:

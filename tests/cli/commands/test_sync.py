@@ -99,7 +99,7 @@ def test_node_pulls_for_new_mail_before_the_vault_has_finished(mesh: World) -> N
 
 
 @pytest.mark.parametrize("name", ["notes", "notes@athens"])
-@pytest.mark.system(except_for=["notes"])
+@pytest.mark.system
 def test_removal_is_awaited(mesh: World, name: str) -> None:
     mesh.commit_push()
     sync(mesh, "notes@athens", code=0)

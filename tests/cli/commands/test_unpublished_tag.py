@@ -14,6 +14,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.real]
 
 
 @pytest.mark.parametrize("name", ["mediawiki", "synapse"])
+@pytest.mark.system
 def test_a_later_release_replaces_a_bundled_tag_that_does_not_exist(world, tmp_path, name):
     (bundled,), (old,), main = bundled_images(name), bundled_images(name, V0_6), module_path(name)
     with serving(tmp_path) as registry:

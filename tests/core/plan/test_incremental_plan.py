@@ -17,9 +17,8 @@ from gitmesh.repo.load.commit import load
 from tests.core.random_edits import edit_sequence
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(int(os.environ.get("GITMESH_EDITS", "4"))))
-@pytest.mark.system(except_for=["0"])
+@pytest.mark.system
 def test_random_edits_give_the_same_plan(seed: int) -> None:
     for (_, _, old), (action, _, new) in pairwise(edit_sequence(seed)):
         with mock.patch.object(mesh_plan, "_affected_parts", return_value=(old, new)):

@@ -362,6 +362,7 @@ def retry_until_up(attempt: partial[EnsureResult]) -> Answers:
 
 @pytest.mark.real
 @pytest.mark.rule("C10")
+@pytest.mark.system
 def test_umami_provisioner_works_in_a_container(podman: Podman) -> None:
     backend, app = (
         umami(podman),

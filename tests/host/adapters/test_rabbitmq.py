@@ -127,6 +127,7 @@ def test_connection_limit_is_distinguished_from_wrong_password(real: RabbitMQBen
 
 @pytest.mark.real
 @pytest.mark.rule("D5")
+@pytest.mark.system
 def test_graceful_retire_keeps_open_sessions(real: RabbitMQBench) -> None:
     app, until = provisioned_consumer(real), time.monotonic() + 60
     given, at = credential(app), ("127.0.0.6", real.server.port)

@@ -67,7 +67,7 @@ def memory() -> Iterator[Path]:
 @pytest.mark.rule("D2")
 @pytest.mark.rule("D5")
 @pytest.mark.parametrize("check", BENCHES)
-@pytest.mark.system(except_for=["postgres", "mariadb", "redis"])
+@pytest.mark.system(except_for=["postgres"])
 def test_rotation_refuses_no_login_and_loses_no_row(
     check: str, request: pytest.FixtureRequest, memory: Path
 ) -> None:

@@ -16,7 +16,7 @@ NAMES = {"postgres": "x_{}", "mariadb": "x_{}", "rabbitmq": "/x/{}", "s3": "x-{}
 
 
 @pytest.mark.parametrize("kind", NAMES)
-@pytest.mark.system(except_for=["postgres", "mariadb"])
+@pytest.mark.system
 def test_only_the_served_resource_is_created_and_purged(kind, request):
     bench = BENCHES[kind](request)
     adapter, app, neighbour = bench.adapter, bench.consumer(), bench.consumer()

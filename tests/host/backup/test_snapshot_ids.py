@@ -29,7 +29,7 @@ from tests.host.backup.replay_containers import replay_containers
 from tests.real import require
 from tests.years.released_programs import ReleasedProgram
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.in_process_git]
 now = either.in_this_release
 
 
@@ -95,6 +95,7 @@ def test_a_history_that_is_stuck_in_0_6_0_continues_without_a_gap(server, earlie
     assert restored(server, stuck) == [1, 2] and restored(server) == [1, 2, 3]
 
 
+@pytest.mark.system(except_for=["current"])
 def test_a_base_and_a_batch_with_twins_outlast_a_prune(server, writer):
     node = (server.root.path, IDENTITY)
     writer(either.take_base, *node)
@@ -114,6 +115,7 @@ def test_a_base_and_a_batch_with_twins_outlast_a_prune(server, writer):
     assert restored(server) == [1, 2, 3, 4, 5]
 
 
+@pytest.mark.system
 def test_a_base_after_a_failed_upload_is_restored_and_frees_the_earlier_batches(server, monkeypatch):
     server.take_base()
     order(server, 1, fills_batch=True)
@@ -133,6 +135,7 @@ def test_a_base_after_a_failed_upload_is_restored_and_frees_the_earlier_batches(
     assert len(restorable_spans(server.snapshots())) == 1 and restored(server) == [1, 2, 3]
 
 
+@pytest.mark.system
 def test_0_6_0_continues_and_prunes_a_history_with_full_ids(server, earlier):
     node = (server.root.path, IDENTITY)
     server.take_base()
@@ -143,6 +146,7 @@ def test_0_6_0_continues_and_prunes_a_history_with_full_ids(server, earlier):
     assert len(server.snapshots()) == 3 and restored(server) == [1, 2, 3, 4]
 
 
+@pytest.mark.system
 def test_a_point_is_restored_and_expired_although_all_its_snapshots_have_twins(repository, writer, tmp_path):
     writer(either.take, tmp_path, 1)
     writer(either.take, tmp_path, 2, files="files", part="part", point="files")
@@ -188,6 +192,7 @@ def test_0_6_0_lists_prunes_and_restores_a_point_with_full_ids(repository, earli
     assert len(repository.snapshots()) == 3 and saved_notes(repository, new, tmp_path) == [2, 2]
 
 
+@pytest.mark.system
 def test_the_meshs_backup_is_downloaded_although_it_has_a_twin(repository, tmp_path):
     for name in (MANIFEST, BUNDLE):
         (tmp_path / name).write_text("old")

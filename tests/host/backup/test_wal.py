@@ -149,6 +149,7 @@ def test_discarded_log_is_a_gap_even_if_the_slot_is_healthy(logged):
     assert logged.progress.last is None and logged.progress.broken and len(logged.snapshots()) == 1
 
 
+@pytest.mark.system
 def test_an_upload_and_a_crash_during_a_large_transaction(logged):
     with logged.session() as large:
         large.run("BEGIN")
@@ -166,6 +167,7 @@ def test_an_upload_and_a_crash_during_a_large_transaction(logged):
 
 
 @pytest.mark.parametrize("with_state", [False, True], ids=["alone", "with-the-uploaders-state"])
+@pytest.mark.system(except_for=["alone"])
 def test_an_older_data_directory_starts_a_new_history(logged, tmp_path, with_state):
     state = logged.root.path / progress_folder(IDENTITY)
     logged.server.stop()
@@ -303,6 +305,7 @@ def test_an_unusable_parent_stops_only_one_upload(logged, monkeypatch):
 
 
 @pytest.mark.parametrize("failures", [2, math.inf], ids=["passing", "lasting"])
+@pytest.mark.system(except_for=["lasting"])
 def test_failed_uploads_do_not_prevent_a_base(logged, monkeypatch, failures):
     backup, old, attempts = Repository.backup, logged.progress.last.base, itertools.count(1)
 
@@ -384,6 +387,7 @@ def test_a_major_upgrade_mentions_neither_the_slot_nor_its_limit(logged, tmp_pat
 
 
 @pytest.mark.parametrize("change", ["generation", "url"])
+@pytest.mark.system(except_for=["generation"])
 def test_another_repository_gets_its_own_base(logged, monkeypatch, tmp_path, change):
     target, old = logged.target, logged.repository
     if change == "url":

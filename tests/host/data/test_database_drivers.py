@@ -149,6 +149,7 @@ def filter_dumps(root, monkeypatch, command):
     monkeypatch.setenv("PATH", root.shown("bin"), prepend=":")
 
 
+@pytest.mark.system(except_for=["postgres"])
 def test_writes_after_the_rehearsal_arrive_and_the_login_works(servers, root):
     change = ProviderChange(servers, root)
     change.run(until=Phase.READY)
@@ -228,6 +229,7 @@ def test_restore_point_brings_the_manual_limit_to_a_new_server(
     assert ENGINES[change.kind].login_limit(change.database(NEW)) == expected
 
 
+@pytest.mark.system
 def test_database_takes_the_name_that_its_new_provider_serves(servers, root):
     kind, pair = servers
     who, specs, backends = consumer(), dict(pair.specs), {}

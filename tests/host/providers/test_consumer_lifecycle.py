@@ -180,6 +180,7 @@ def test_restored_server_removes_logins_of_former_consumers(store: Store, tmp_pa
 
 @pytest.mark.rule("D5")
 @pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
+@pytest.mark.system(except_for=["0.1.0"])
 def test_purged_database_that_reappears_is_reported(store: Store, tmp_path: Path, release: str) -> None:
     """The 0.1.0 formats do not list purged consumers, so the login is reported but not removed."""
     world = World.begin(tmp_path)
@@ -227,6 +228,7 @@ def test_purged_database_that_reappears_is_reported(store: Store, tmp_path: Path
 @pytest.mark.real
 @pytest.mark.rule("B12")
 @pytest.mark.rule("F4")
+@pytest.mark.system
 def test_umami_answer_reaches_gitea(
     store: Store,
     tmp_path: Path,

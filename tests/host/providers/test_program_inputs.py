@@ -12,7 +12,7 @@ from tests.authoring.guide import documented_examples
 from tests.catalogue.desk_mesh import CONSUMER, CONTRACT, PROGRAM, PROVIDER, Mesh, desk_shell
 from tests.real import PROJECT
 
-pytestmark = [pytest.mark.integration, pytest.mark.rule("D5")]
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("D5")]
 
 MEMOS, NOTES = "assignments/athens/memos.yaml", "assignments/athens/notes.yaml"
 IDLE = "module: idle\ncontainers: {idle: {image: 'docker.io/example/idle:1.0.0@sha256:%s'}}" % ("0" * 64)
@@ -111,6 +111,7 @@ def test_upgraded_node_passes_the_served_name_to_every_operation(tmp_path):
 
 
 @pytest.mark.parametrize("removed", [[MEMOS], [MEMOS, NOTES]], ids=["beside a consumer", "beside an orphan"])
+@pytest.mark.system(except_for=["beside an orphan"])
 def test_purge_of_an_unknown_name_deletes_nothing_until_the_consumer_has_returned(tmp_path, removed):
     desk = Desk(tmp_path)
     desk.remove(*removed)
@@ -126,6 +127,7 @@ def test_purge_of_an_unknown_name_deletes_nothing_until_the_consumer_has_returne
 
 
 @FORMATS
+@pytest.mark.system(except_for=["current"])
 def test_program_that_reads_only_the_identity_purges_an_unknown_consumer(tmp_path, format_):
     desk = Desk(tmp_path, f"{BY_IDENTITY}  # desk serves /tasks/ to whoever asks", format_)
     desk.remove(MEMOS)
@@ -134,6 +136,7 @@ def test_program_that_reads_only_the_identity_purges_an_unknown_consumer(tmp_pat
     assert desk.spaces() == {"app_notes_athens"}
 
 
+@pytest.mark.system
 def test_program_that_reads_the_name_only_to_provision_purges_an_unknown_consumer(tmp_path):
     """Releases before 0.7.0 passed no name to a purge, so a correct program had to work like this."""
     desk = Desk(tmp_path, f'{BY_IDENTITY}; [ "$verb" != ensure ] || name=$(cat "$input/serves/space")')
@@ -162,6 +165,7 @@ def test_name_is_unknown_after_an_older_release_has_provisioned_other_values(tmp
     assert desk.spaces() == BOTH
 
 
+@pytest.mark.system
 def test_unchanged_program_keeps_the_old_name_of_a_renamed_field(tmp_path):
     desk = Desk(tmp_path)
     desk.edit(CONTRACT, "  space: {", "  space: {type: string, derived: '{room}'}\n  room: {")
@@ -206,6 +210,7 @@ def test_purge_is_refused_if_a_computed_file_name_would_have_no_placeholder(tmp_
     ],
     ids=["by identity", "by served name"],
 )
+@pytest.mark.system(except_for=["by served name-*"])
 def test_program_in_the_image_purges_an_unknown_consumer_with_a_caveat(
     tmp_path, format_, read_name, removed, left
 ):
@@ -227,6 +232,7 @@ def test_program_in_the_image_purges_an_unknown_consumer_with_a_caveat(
         "catalogue/modules/postfix/provision.sh",
     ],
 )
+@pytest.mark.system
 def test_text_of_a_bundled_program_does_not_prevent_the_purge_of_an_old_orphan(
     tmp_path, format_, removed, program
 ):
@@ -286,6 +292,7 @@ def test_removed_consumer_does_not_harm_the_one_that_took_its_name(tmp_path, for
     [("unique: [name]", "serves/host", False), ("", "asks/name", False), ("", "asks/name", True)],
     ids=["unread name", "shared parameter", "unknown parameter"],
 )
+@pytest.mark.system
 def test_values_that_name_no_resource_do_not_prevent_a_purge(tmp_path, unique, read, forget):
     desk = Desk(tmp_path, BY_IDENTITY)
     ask_for_the_same_name(desk, f"asks: {{name: {{type: string}}}}\n{unique}")

@@ -126,6 +126,7 @@ def configured_rabbitmq_in(folder: Path) -> Server:
     return server
 
 
+@pytest.mark.system
 def test_bundled_rabbitmq_permits_transient_shared_queues() -> None:
     """Celery before 5.7 declares such queues, and so does py-amqp by default."""
     with (

@@ -8,7 +8,7 @@ from tests.core.optional_services import FILES
 from tests.world import World
 
 
-@pytest.mark.integration
+@pytest.mark.system
 def test_service_is_unchanged_until_its_new_provider_is_ready(world: World) -> None:
     def deploy(files: dict[str, str]) -> tuple[bool, set[bytes]]:
         """Return whether the wiki waits, and its configuration. The provider's node never pulls."""

@@ -231,7 +231,7 @@ def test_row_41_every_step_that_writes_is_among_the_failpoints(
 
 @pytest.mark.rule("E2", "S39", "S40", "S41")
 @pytest.mark.parametrize("how", FaultKind)
-@pytest.mark.system(except_for=["*-kill", "athens changed-*"])
+@pytest.mark.system(except_for=["athens changed-*"])
 def test_row_41_pull_recovers_from_a_fault_at_any_operation(
     start: Scenario, how: FaultKind, tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:
@@ -249,6 +249,7 @@ def test_row_41_pull_recovers_from_a_fault_at_any_operation(
 
 
 @pytest.mark.rule("E2", "S41")
+@pytest.mark.system(except_for=["athens changed"])
 def test_row_41_interrupted_pull_leaves_no_staged_files(
     start: Scenario, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -266,6 +267,7 @@ def test_row_41_interrupted_pull_leaves_no_staged_files(
 
 
 @pytest.mark.rule("E2", "S41")
+@pytest.mark.system(except_for=["athens changed"])
 def test_row_41_pull_converges_after_repeated_kills(start: Scenario, tmp_path: Path) -> None:
     """Each try gets a little further, as on a machine that keeps crashing."""
     root = start.copy(tmp_path)

@@ -135,6 +135,7 @@ def test_row_31_endless_pack_hits_the_file_size_limit(
 @pytest.mark.real
 @pytest.mark.rule("S31")
 @pytest.mark.parametrize("where", ["at once", "after its refs"])
+@pytest.mark.system(except_for=["at once"])
 def test_row_31_stalled_server_times_out(
     where: str, world: World, hostile: tuple[Server, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:

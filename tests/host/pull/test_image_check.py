@@ -108,6 +108,7 @@ def test_verdicts_reach_status_in_the_formats_that_have_them(tmp_path, release):
         assert ["caddy" in each for each in notes] == [True]
 
 
+@pytest.mark.system
 def test_only_the_vault_node_starts_checks(world, monkeypatch):
     systemd_run = Mock(side_effect=ContainerError("systemd-run timed out"))
     monkeypatch.setattr(image_check, "has_systemd", lambda _: True)

@@ -169,6 +169,7 @@ def test_setting_waits_for_two_idle_polls_and_only_its_node_polls_quickly(mesh):
     assert mesh.counts["controller", "deploy"] > 1  # reports wake it, so that it can tell the forge
 
 
+@pytest.mark.system
 def test_new_service_with_a_database_on_another_node_waits_for_no_timer(mesh):
     mesh.world.write("assignments/athens/umami.yaml", "values: {web.name: stats.example.org}\n")
     mesh.world.commit_push()
@@ -176,6 +177,7 @@ def test_new_service_with_a_database_on_another_node_waits_for_no_timer(mesh):
     assert mesh.counts["athens", "pull"] <= 2  # it polled while it waited
 
 
+@pytest.mark.system
 def test_rotation_waits_for_no_timer(mesh):
     rotate(mesh.world)
     assert mesh.run(3 * INTERVAL, lambda: rotation(mesh.world) == (2, Phase.CURRENT))
@@ -184,6 +186,7 @@ def test_rotation_waits_for_no_timer(mesh):
     assert mesh.started_by_poll("delphi") == {"controller"}, "it tells the forge what the vault has done"
 
 
+@pytest.mark.system
 def test_replicated_release_waits_for_no_timer(tmp_path):
     with running_shop(tmp_path, NOW) as shop:
         shop.world.edit("mesh.yaml", ["poll-interval"], f"{INTERVAL}s")
@@ -195,6 +198,7 @@ def test_replicated_release_waits_for_no_timer(tmp_path):
         assert mesh.run(3 * INTERVAL, lambda: shop.serving() == dict.fromkeys(NODES, "2"))
 
 
+@pytest.mark.system
 def test_work_that_awaits_a_dead_node_backs_off_to_the_idle_interval(mesh):
     mesh.dead.add("sparta")
     rotate(mesh.world)
@@ -283,6 +287,7 @@ def test_quick_polls_end_if_a_merge_is_never_deployed(mesh):
     ("nodes", "interval", "quick"),
     [(3, 5, QuickPolls(10, 1)), (8, 5, QuickPolls(2, 4)), (10, 5, None), (1000, 5, None), (3, 60, None)],
 )
+@pytest.mark.system(except_for=["3-5-*", "10-5-*"])
 def test_only_small_meshes_watch_main_on_every_node(mesh, monkeypatch, nodes, interval, quick):
     def in_mesh_of_that_size(node, newest, *rest):
         hosts = {f"n{each}.internal": "10.0.0.1" for each in range(nodes)}
@@ -331,6 +336,7 @@ def test_unreachable_origin_starts_nothing(mesh):
     assert mesh.started_by_poll("delphi") == set()
 
 
+@pytest.mark.system
 def test_interval_is_bounded_and_changes_no_service(mesh):
     world = mesh.world
     for value in ("4s", "2m"):

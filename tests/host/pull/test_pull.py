@@ -314,6 +314,7 @@ def test_removed_node_keeps_its_services(world: World, athens: Path) -> None:
     assert deployed_files(athens) == before
 
 
+@pytest.mark.system
 def test_removed_node_backs_off_and_can_rejoin(
     world: World, athens: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -128,6 +128,7 @@ def test_drift_is_reported_for_a_day(world: World) -> None:
     assert not [each for each in world.pull("athens").stands if each.way is RunState.DRIFTED]
 
 
+@pytest.mark.system
 def test_rollback_of_a_rejected_image_needs_no_confirmation(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:

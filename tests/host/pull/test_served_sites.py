@@ -262,6 +262,7 @@ def rolls_on(world):
 @pytest.mark.rule("G16", "G20")
 @pytest.mark.parametrize("how", ["replica", "stage"])
 @pytest.mark.parametrize("ending", ["recovery", "rollback"])
+@pytest.mark.system(except_for=["recovery-replica", "rollback-stage"])
 def test_a_failing_page_stops_a_rollout(world, site, how, ending):
     spread(world, how)
     assert roll_out(world, "good")
@@ -283,6 +284,7 @@ def test_a_failing_page_stops_a_rollout(world, site, how, ending):
 
 
 @pytest.mark.parametrize(("before", "after"), [(200, 302), (200, 401), (200, 503), (500, 500), (502, 502)])
+@pytest.mark.system(except_for=["200-302", "500-500"])
 def test_a_page_that_answers_or_has_never_worked_holds_no_replica(world, site, before, after):
     spread(world, "replica")
     site.status, site.headers = before, {"Content-Type": "text/html"}

@@ -395,7 +395,7 @@ _COMMENT_AND_OWNERS = (
 
 @pytest.mark.real
 @pytest.mark.parametrize("kind", SERVERS)
-@pytest.mark.system(except_for=["postgres"])
+@pytest.mark.system
 def test_imported_database_is_owned_by_the_consumer(kind: str) -> None:
     """The source has a different name and owner, and that owner is dropped afterwards."""
     adapter, make, backend_of, inside, ask = SERVERS[kind]

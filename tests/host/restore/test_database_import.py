@@ -36,6 +36,7 @@ def imported(two: ServerPair, database: str) -> str:
     return done.stdout
 
 
+@pytest.mark.system
 def test_import_keeps_four_byte_utf8_and_routine_comments() -> None:
     """Dumps use three-byte UTF-8 with MySQL 5.7, or if an option file selects it."""
     who = consumer()

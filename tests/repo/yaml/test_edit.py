@@ -268,10 +268,10 @@ def maps_in(value: Any, at: tuple[str, ...] = ()) -> list[tuple[tuple[str, ...],
 NEW = st.sampled_from(["new", "web.name", "pins", "values", "place", "as", "0", "no", "it's"])
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("mesh", ["template", "example-mesh"])
 @settings(max_examples=60, deadline=None)
 @given(data=st.data())
+@pytest.mark.system
 def test_set_then_unset_restores_original_bytes(mesh: str, data: st.DataObject) -> None:
     form = FORMS[data.draw(st.sampled_from(sorted(FORMS)))]
     before = form(data.draw(st.sampled_from(documents(mesh))))
@@ -288,10 +288,10 @@ def test_set_then_unset_restores_original_bytes(mesh: str, data: st.DataObject) 
     assert blob == before
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("mesh", ["template", "example-mesh"])
 @settings(max_examples=60, deadline=None)
 @given(data=st.data())
+@pytest.mark.system
 def test_change_then_revert_restores_original_bytes(mesh: str, data: st.DataObject) -> None:
     before = data.draw(st.sampled_from(documents(mesh)))
     texts = [

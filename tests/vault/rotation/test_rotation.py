@@ -85,6 +85,7 @@ def test_row_48_a_rotation_asked_for_during_one_starts_after_it(rotated: Rotatio
     ],
     ids=["before readers move", "while they move", "too late"],
 )
+@pytest.mark.system(except_for=["while they move", "too late"])
 def test_a_rotation_is_abandoned_until_the_old_login_is_retired(
     rotated: RotationMesh, rounds: int, then: list[Phase]
 ) -> None:

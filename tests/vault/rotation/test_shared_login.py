@@ -100,6 +100,12 @@ def test_a_silent_replica_keeps_the_old_login_and_is_named(mesh):
         ("rotate worker.database --emergency --yes", "corinth", "athens"),
     ],
 )
+@pytest.mark.system(
+    except_for=[
+        "node revoke corinth --lost-corinth-athens",
+        "rotate worker.database --emergency --yes-corinth-athens",
+    ]
+)
 def test_survivors_move_to_the_new_login_before_the_old_one_ends(mesh, command, dead, survivor):
     mesh.world.pass_time(DAY)
     pull(mesh, "delphi", "sparta", survivor, working=())

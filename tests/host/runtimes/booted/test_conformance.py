@@ -189,6 +189,7 @@ def test_shm_and_tmpfs_sizes(applied: Step) -> None:
     assert "size=8192k" in output and "size=4096k" in output
 
 
+@pytest.mark.system
 def test_volumes_outlive_their_container(applied: Step) -> None:
     applied.inside("bounded", "touch", "/cache/kept")
     applied.bench.machine("systemctl", "restart", "hellas.app.bounded.service")
