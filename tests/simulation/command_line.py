@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 import click
 
 from gitmesh.cli.main import cli
+from tests.cli.context import context_of
 
 _PLACEHOLDER = re.compile(r"…|\b[A-Z]{3,}\b")
 _SCRIPT_OPTIONS = ("--format=json", "--yes", "--wait=2")
@@ -48,7 +49,7 @@ def usage_error(words: Sequence[str]) -> str:
     if command is None:
         return f"there is no command `{name}`"
     try:
-        command.make_parser(click.Context(command)).parse_args(list(words[len(name.split()) :]))
+        command.make_parser(context_of(command)).parse_args(list(words[len(name.split()) :]))
     except click.UsageError as error:
         return error.format_message()
     return ""
