@@ -1,3 +1,3 @@
 """Deploy and connect services on plain Linux machines from a git repository."""
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"

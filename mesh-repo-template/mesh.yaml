@@ -10,7 +10,7 @@ mailbox: ssh://git@git.example.org/hellas.git
 deploy: {branch: deploy}
 
 # The gitmesh release that the nodes run. `gitmesh upgrade` raises it, which enables the new release's features.
-gitmesh: '0.7.0'
+gitmesh: '0.8.0'
 
 domain: example.org
 timezone: Europe/Berlin

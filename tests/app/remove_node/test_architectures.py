@@ -137,7 +137,7 @@ def test_refusal_names_the_place_of_the_image(main, settings, name):
 
 
 def test_older_format_warns_before_a_removal_copies_postgresql(main):
-    server, older = "assignments/sparta/postgres.yaml", main.files["mesh.yaml"].replace(b"0.7.0", b"0.6.0")
+    server, older = "assignments/sparta/postgres.yaml", main.files["mesh.yaml"].replace(b"0.8.0", b"0.6.0")
     moved = main.files[server] + b"as: postgres_sparta\n"
     after = main.with_files({"mesh.yaml": older, server: None, "assignments/athens/postgres.yaml": moved})
     assert [each.split(":")[0] for each in unenforced_data_refusals(after)] == ["postgres@athens.data"]
