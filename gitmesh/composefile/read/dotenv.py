@@ -56,7 +56,6 @@ def read_variables(
     `portable` is for a file that may not be written for Compose, and rejects ambiguous values.
     It adds those that it keeps as written to `doubts`.
     """
-    text = text.removeprefix("\ufeff")
     if raw:
         return _parse_raw(text, file)
     found: dict[str, ComposeValue] = {}
@@ -103,6 +102,17 @@ def read_variables(
         bad += [_not_an_assignment(found.pop(name).at) for name in fragments]
         problems += (replace(each, hides_value=True) for each in bad)
     return found
+
+
+def split_assignment(line: str) -> tuple[str, str] | None:
+    """Return the name in a `NAME=value` line and all the text after `=`, or None for any other line.
+
+    This suits files of credentials, in which `$` and backslashes are part of a password.
+    """
+    head = _LINE.match(line)
+    if head is None or head[2] != "=" or _NAME.fullmatch(head[1]) is None:
+        return None
+    return head[1], line[head.end(2) :]
 
 
 def _line_end(text: str, position: int) -> int:

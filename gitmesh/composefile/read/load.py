@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import re
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterable, Mapping, Sequence
 from functools import reduce
 from pathlib import Path
@@ -34,6 +33,7 @@ from gitmesh.composefile.read.long_forms import long_form
 from gitmesh.composefile.read.merge import merge_values, without_resets
 from gitmesh.composefile.read.schema import validate_document
 from gitmesh.composefile.read.yaml import parse_documents
+from gitmesh.text.decoding import EncodingError, decode_text
 
 DEFAULT_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 """The file names that Compose looks for, in order of preference."""
@@ -229,11 +229,9 @@ def _read_text(path: Path) -> str:
             ComposeLine(str(path), 1), f"the file is larger than the limit of {_MAX_FILE_BYTES >> 20} MiB"
         )
     try:
-        # Windows PowerShell writes UTF-16 for `>`.
-        return blob.decode("utf-16" if blob.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8")
-    except UnicodeDecodeError as error:
-        at = ComposeLine(str(path), blob.count(b"\n", 0, error.start) + 1)
-        raise ComposeSyntaxError(at, "the file is not valid UTF-8", "save the file as UTF-8") from None
+        return decode_text(blob, str(path))
+    except EncodingError as error:
+        raise ComposeSyntaxError(ComposeLine(str(path), error.line), error.cause, error.fix) from None
 
 
 # --- one file --------------------------------------------------------------------------------------------

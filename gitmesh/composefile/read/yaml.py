@@ -121,7 +121,7 @@ def _parse_with_recovery(text: str, file: str, problems: list[ComposeProblem]) -
         return _parse_nodes(text)
     except MarkedYAMLError:
         # Markdown code fences are often pasted along with the file.
-        lines = ["" if each.startswith("```") else each for each in text.removeprefix("\ufeff").split("\n")]
+        lines = ["" if each.startswith("```") else each for each in text.split("\n")]
         anchors: set[str] = set()
         has_service = False
         for (start, name), (end, _) in pairwise((*_block_starts(lines), (len(lines), ""))):

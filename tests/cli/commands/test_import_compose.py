@@ -357,7 +357,7 @@ def test_other_name_warns_of_start_without_data(mesh: Path, forge: Path) -> None
 
 def test_utf_16_is_read_and_another_encoding_is_named_at_its_line(mesh: Path, forge: Path) -> None:
     (forge / "compose.yaml").write_text(f"\n# café\n{COMPOSE}", "latin-1")
-    assert "compose.yaml:2  the file is not valid UTF-8; save" in import_compose(mesh, forge).output
+    assert "compose.yaml:2  the file is neither UTF-8" in import_compose(mesh, forge).output
     (forge / "compose.yaml").write_text(COMPOSE, "utf-16", newline="\r\n")
     assert import_compose(mesh, forge).exit_code == 0
 
