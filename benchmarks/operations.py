@@ -40,11 +40,7 @@ def startup(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterator
         mesh.simulate_others()
     for command in ("--help", "status", "list"):
         subjects = {name: partial(_measure, mesh, command) for name, mesh in meshes.items()}
-        try:
-            yield command, measure_alternating(subjects, lambda each: each(), runs)
-        except BenchmarkError as error:  # 0.2.0 has no `list`
-            figures = measure_alternating({NOW: subjects.pop(NOW)}, lambda each: each(), runs)
-            yield command, {**dict.fromkeys(subjects, str(error)), **figures}
+        yield command, measure_alternating(subjects, lambda each: each(), runs)
 
 
 def check(
@@ -77,7 +73,6 @@ def deploy(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterator[
     for mesh in meshes.values():
         _rename_route(mesh, 0)
     yield "plan, one change", measure_alternating(meshes, lambda mesh: _measure(mesh, "plan"), runs)
-    # 0.2.0 lists every peer in every declaration, which would dominate the run.
     for number in range(nodes):
         _join_wireguard(meshes[NOW].mesh / f"nodes/n{number}.yaml", number)
     meshes[NOW].deploy()

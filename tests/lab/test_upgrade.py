@@ -1,7 +1,7 @@
-"""Upgrade a mesh that gitmesh 0.3.0 set up, while a client uses its site.
+"""Upgrade a mesh that the previous release set up, while a client uses its site.
 
 Each request passes through Caddy on the first node, Gitea on the second, and PostgreSQL on the first again.
-0.3.0 needs root logins, so a user with sudo replaces them after the setup. One node has a broken apt source.
+A user with sudo replaces the root logins after the setup. One node has a broken apt source.
 The tests share state and run in order.
 """
 
@@ -22,7 +22,7 @@ from gitmesh import __version__
 from gitmesh.app.nodes.own_wheel import build_wheel
 from gitmesh.app.roles.start_steps import hook_steps
 from gitmesh.assets import asset
-from gitmesh.core.model.format_versions import FORMAT_RELEASES, V0_3
+from gitmesh.core.model.format_versions import FORMAT_RELEASES
 from tests.forge.gitea_server import wait_for
 from tests.lab.debian import replace_root_login
 from tests.lab.lab import Lab
@@ -36,7 +36,7 @@ from tests.lab.quick_start import (
     run_on_laptop,
     use_lab_modules,
 )
-from tests.years.released_programs import install_release
+from tests.years.released_programs import PREVIOUS, install_release
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 NODES = (SECOND, SERVER)
@@ -81,7 +81,7 @@ def install_both_versions(lab: Lab) -> None:
     """Install ~/old and ~/new on the laptop. The old modules get the lab's images and authority."""
     home = lab[LAPTOP].home
     ZipFile(io.BytesIO(build_wheel())).extractall(home / "new")
-    install_release(V0_3, home / "old")
+    install_release(PREVIOUS, home / "old")
     use_lab_modules(lab[LAPTOP], home / "old")
 
 
@@ -97,7 +97,7 @@ def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
         ):
             run_on_laptop(lab, f"export PYTHONPATH=~/old && {line}")
         for name in NODES:
-            lab[name].shell("dpkg --remove skopeo")  # 0.3.0 does not install it
+            lab[name].shell("dpkg --remove skopeo")
             replace_root_login(lab[name])
             with (lab[LAPTOP].home / ".ssh/config").open("a") as config:
                 config.write(f"Host {name}\n  HostName {lab.addresses[name]}\n  User admin\n")
@@ -110,8 +110,7 @@ def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
 def test_dry_run_installs_nothing(scene: Scene) -> None:
     result = scene.upgrade("--dry-run", 0)
     assert states(result) == [(SECOND, "outdated"), (SERVER, "outdated")]
-    files = [f"assignments/{SERVER}/gitmesh-controller.yaml", "mesh.yaml"]  # the deploy job gets its grant
-    assert (result["files"], result["formats"], scene.versions()) == (files, V0_3, {V0_3})
+    assert (result["files"], result["formats"], scene.versions()) == (["mesh.yaml"], PREVIOUS, {PREVIOUS})
 
 
 def test_unreachable_node_holds_back_the_controller(scene: Scene) -> None:
@@ -122,7 +121,7 @@ def test_unreachable_node_holds_back_the_controller(scene: Scene) -> None:
         assert states(scene.upgrade("--yes", 1)) == [(SECOND, "unreachable"), (SERVER, "outdated")]
     finally:
         config.write_text(original)
-    assert scene.versions() == {V0_3}
+    assert scene.versions() == {PREVIOUS}
 
 
 def test_ctrl_c_during_an_installation_commits_nothing(scene: Scene) -> None:

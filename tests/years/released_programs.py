@@ -6,18 +6,13 @@ import os
 import subprocess
 import sys
 from dataclasses import dataclass
-from importlib.util import find_spec
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from gitmesh.core.model.format_versions import V0_4, can_read
 from tests.real import PROJECT, require
 from tests.wheel import uv
 
 REVISIONS = {
-    "0.1.0": "29ae010",
-    "0.2.0": "6998c264",
-    "0.3.0": "dae95ed7",
     "0.4.0": "987efe15",
     "0.5.0": "c2e109a3",
     "0.6.0": "e22999d1",
@@ -35,7 +30,6 @@ def install_release(release: str, target: Path) -> None:
 
 
 def _extract_source(release: str, folder: Path, *paths: str) -> None:
-    require(can_read(release, V0_4) or find_spec("ryaml"), "releases before 0.4.0 need ryaml")
     archive = subprocess.run(["git", "archive", REVISIONS[release], *paths], cwd=PROJECT, capture_output=True)
     require(archive.returncode == 0, f"this clone lacks release {release} (git fetch --unshallow)")
     subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)

@@ -13,7 +13,7 @@ import pytest
 from gitmesh import __version__
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY
 from gitmesh.catalogue.bundled import readable_by, release_files
-from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES, V0_3, V0_5, can_read
+from gitmesh.core.model.format_versions import FORMAT_RELEASES, V0_5, can_read
 from gitmesh.trust import canonical
 from gitmesh.trust.envelope import DocumentKind, read_unverified, sign
 from gitmesh.trust.errors import VerificationReason
@@ -58,7 +58,7 @@ def deploy(world: World) -> None:
 
 
 @pytest.mark.parametrize("release", REVISIONS)
-@pytest.mark.system(except_for=[FIRST_RELEASE, PREVIOUS])
+@pytest.mark.system(except_for=["0.4.0", PREVIOUS])
 def test_released_status_reads_the_current_formats_or_alerts(release, webhook, tmp_path_factory):
     program = ReleasedProgram.extract(release, tmp_path_factory.mktemp("program"))
     world = deployed_mesh(tmp_path_factory.mktemp("world"), release, webhook)
@@ -74,10 +74,6 @@ def test_released_status_reads_the_current_formats_or_alerts(release, webhook, t
     if can_read(release, FORMAT_RELEASES[-1]):
         assert program.run(*notify).returncode == 0 and not webhook.heard
         return
-    if release == FIRST_RELEASE:  # it already stops at the record in the clone, and sends no alert
-        failed = program.run(*notify)
-        assert failed.returncode == 1 and failed.stderr
-        git(world.mesh, "update-ref", "-d", "refs/remotes/origin/deploy")
     assert program.run(*status).returncode == UNREADABLE
     assert program.run(*notify).returncode == UNREADABLE
     (alert,) = webhook.heard
@@ -125,7 +121,7 @@ def test_status_alerts_if_the_deployed_mesh_file_has_a_later_key(webhook, tmp_pa
     assert result.exit_code == 1 and len(webhook.heard) == 1
 
 
-@pytest.mark.parametrize("release", [each for each in REVISIONS if can_read(each, V0_3)])
+@pytest.mark.parametrize("release", REVISIONS)
 @pytest.mark.system(except_for=[PREVIOUS])
 def test_releases_that_get_the_current_modules_accept_them(tmp_path_factory, release):
     program = ReleasedProgram.extract(release, tmp_path_factory.mktemp("program"))
