@@ -24,7 +24,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: '3.13'
+          python-version: '3.15'
       - name: Crash points
         run: ./dev test -q -n auto --dist=worksteal --basetemp=/dev/shm/crashes tests/crash tests/host/pull/test_crash_recovery.py
         env:

@@ -23,7 +23,7 @@ jobs:
           fetch-depth: 0
       - name: Build
         run: ./dev docs
-      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+      - uses: actions/upload-artifact@cf430e030ddbb5b0abf93d22962f4752f3646cd9 # v7.0.2
         with:
           name: site
           path: build/site

@@ -68,7 +68,7 @@ def test_starting_imports_little() -> None:
     heavy = {
         "pygit2",
         "ruamel.yaml",
-        "ryaml",
+        "yaml",
         "jsonschema",
         "nacl",
         "rich",
@@ -84,7 +84,7 @@ def test_explain_imports_no_parser() -> None:
         "assert CliRunner().invoke(cli, ['explain', 'cycle']).exit_code == 0\nprint(*sys.modules)"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert {"pygit2", "ruamel.yaml", "ryaml", "jsonschema", "nacl"}.isdisjoint(done.stdout.split())
+    assert {"pygit2", "ruamel.yaml", "yaml", "jsonschema", "nacl"}.isdisjoint(done.stdout.split())
 
 
 @pytest.fixture

@@ -25,8 +25,8 @@ _DEPLOY_TEMPLATES = {
     "github": {".github/workflows/deploy.yml": "github-deploy.yml"},
     "gitlab": {".gitlab/deploy.yml": "gitlab-deploy.yml"},
 }
-_IMAGE = "docker.io/library/python:3.14"  # the newest for which ryaml, the fast YAML parser, has wheels
-"""An image with git, and the newest Python that has the fast YAML reader."""
+_IMAGE = "docker.io/library/python:3.15"
+"""An image with git and the newest Python."""
 
 
 class CiFiles(Struct, frozen=True):

@@ -15,6 +15,7 @@ from gitmesh.app.edits.image_edits import earlier_pins, put_images
 from gitmesh.app.edits.save_edits import Changes, edit_errors
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.converted_files import convert_files
 from gitmesh.core.model.format_versions import is_strict
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Json, Mesh
 from gitmesh.core.model.replicas import all_copies
@@ -52,6 +53,7 @@ def config_paths(mesh: Mesh, service: Assignment) -> list[str]:
 
 def with_earlier_config(current: Checkout, earlier: Checkout, service: Assignment) -> Checkout:
     """Return `current` with the service configured as in `earlier`. Raises CommandError."""
+    earlier = _edited(earlier, convert_files(earlier))
     result = _edited(current, _earlier_assignment(current, earlier, service))
     result = _with_earlier_module(result, earlier, service)
     added_pins = service.pins.keys() - earlier.mesh.assignments[service.id].pins.keys()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
@@ -24,6 +24,7 @@ from gitmesh.app.upgrade.nodes import InspectedNode, NodeHealth, Readiness, fetc
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.bundled_jobs import has_bundled_host_jobs
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.converted_files import convert_files
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.ids import module_of, node_of
@@ -131,7 +132,8 @@ def update_for_upgrade(clone: OperatorClone) -> Base:
     def selects_version(change: CommittedChange) -> bool:
         others = {path for path in change.paths if not pins_version(path)}
         if "mesh.yaml" in others:
-            others -= {path for path in others if _only_grants_host_jobs(change, path)}
+            converted = convert_files(change.before)
+            others -= {path for path in others if _only_keeps_meaning(change, path, converted)}
         return bool(change.paths) and all(
             change.edits_only(path, ["gitmesh", CHECK_IMAGES]) for path in others
         )
@@ -139,10 +141,12 @@ def update_for_upgrade(clone: OperatorClone) -> Base:
     return update_main(clone, selects_version)
 
 
-def _only_grants_host_jobs(change: CommittedChange, path: str) -> bool:
-    if path not in change.before.files or not change.edits_only(path, ["grants"]):
-        return False
-    return change.after.files.get(path) == _with_grant(change.before, path)
+def _only_keeps_meaning(change: CommittedChange, path: str, converted: Mapping[str, bytes]) -> bool:
+    """Return whether the commit only converts the file, or grants its host jobs."""
+    before, after = converted.get(path, change.before.files.get(path)), change.after.files.get(path)
+    if before is None or not path.startswith(("assignments/", "spreads/")):
+        return path in converted and after == before
+    return after in (before, _with_grant(path, before))
 
 
 def open_main(clone: OperatorClone, revision: str) -> Checkout:
@@ -163,7 +167,8 @@ def release_changes(
 
     Raises `RefusedError` if main cannot deploy in its present format either.
     """
-    changes = _host_job_grants(main)
+    converted = convert_files(main)
+    changes: dict[str, bytes | None] = {**converted, **_host_job_grants(main, converted)}
     if main.mesh.gitmesh != __version__:
         with edit_errors("mesh.yaml"):
             changes["mesh.yaml"] = put(main.files["mesh.yaml"], ["gitmesh"], __version__)
@@ -181,24 +186,25 @@ def release_changes(
     return {}, refusals
 
 
-def _host_job_grants(main: Checkout) -> dict[str, bytes | None]:
+def _host_job_grants(main: Checkout, converted: Mapping[str, bytes]) -> dict[str, bytes]:
     """Return the assignment and spread files with `host-job`, for the jobs that are deployed or bundled."""
     lacking = lacking_host_job_grant(main.mesh)
     commit = main.deployed_commit() if lacking else None
     deployed = open_mesh(main.folder, commit, like=main).mesh if commit else None
-    changes: dict[str, bytes | None] = {}
+    files = {**main.files, **converted}
+    changes: dict[str, bytes] = {}
     for each in lacking:
         if each.at.file in changes:
             continue
         running = deployed.modules.get(each.module) if deployed and each.id in deployed.assignments else None
         if (running and host_jobs(running)) or has_bundled_host_jobs(main, main.mesh.modules[each.module]):
-            changes[each.at.file] = _with_grant(main, each.at.file)
+            changes[each.at.file] = _with_grant(each.at.file, files[each.at.file])
     return changes
 
 
-def _with_grant(checkout: Checkout, path: str) -> bytes:
+def _with_grant(path: str, blob: bytes) -> bytes:
     with edit_errors(path):
-        return add(checkout.files[path], "grants", HOST_JOB)
+        return add(blob, "grants", HOST_JOB)
 
 
 def _upgrade_order(checkout: Checkout) -> list[str]:

@@ -21,6 +21,7 @@ V0_4 = "0.4.0"
 V0_5 = "0.5.0"
 V0_6 = "0.6.0"
 V0_7 = "0.7.0"
+V0_8 = "0.8.0"
 
 FORMAT_RELEASES = (V0_2, V0_3, V0_4, V0_5, V0_6, V0_7)
 """The releases that changed the published documents, in order."""

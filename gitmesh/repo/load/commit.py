@@ -39,6 +39,7 @@ from gitmesh.core.model.refusal import (
 )
 from gitmesh.core.model.request_log import REQUEST_LOG
 from gitmesh.core.model.wording import closest_match
+from gitmesh.repo.conversions.booleans import lower_booleans
 from gitmesh.repo.git.path_grammar import intended_names
 from gitmesh.repo.load import drop_ins
 from gitmesh.repo.load.assignments import (
@@ -220,6 +221,10 @@ class _CommitLoader:
         settings = self._load_mesh_file()
         # An invalid mesh.yaml must not also cause refusals that ask for an upgrade.
         self.release = V0_6 if "mesh.yaml" in self.broken else settings.get("gitmesh")
+        stored = self.files
+        if converted := lower_booleans(stored, self.release):
+            self.files = {**stored, **converted}
+            self.paths, _ = classify_paths(self.files)
         known = seats_of(settings)
         added, refused = seats_in(self.files, known)
         self.refusals += refused
@@ -251,7 +256,7 @@ class _CommitLoader:
             requests_with_current_ids(requests[kind], modules) for kind in ("rotations", "reveals")
         )
         if "catalogue.yaml" not in self.broken:
-            self.refusals += check_pins(self.files, pins)
+            self.refusals += check_pins(stored, pins)
             self.refusals += check_pin_keys(pins, self.release)
         # The assignments of a refused node or spread are unknown, so their secrets would appear to be gone.
         if not any(each.startswith(("nodes/", "spreads/")) for each in self.broken):

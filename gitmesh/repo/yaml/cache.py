@@ -32,7 +32,7 @@ MAX_FILES = 16
 REWRITE_RATIO = 16
 """Rewrite only if new entries exceed 1/N of the stored ones. Fewer are cheaper to parse again."""
 SUFFIX = ".read"
-_LIBRARIES = ("jsonschema_rs", "ruamel.yaml", "ryaml")
+_LIBRARIES = ("jsonschema_rs", "ruamel.yaml", "yaml")
 
 
 class Cache:

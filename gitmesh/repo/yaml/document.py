@@ -1,7 +1,7 @@
 """Read strict YAML into JSON values, and map key paths back to lines and columns.
 
-The slow reader, `repo.yaml.parse`, defines the result and locates problems. ryaml, the fast reader, is
-optional. It is 100 times faster, and handles text that cheap checks find unambiguous.
+The slow reader, `repo.yaml.parse`, defines the result and locates problems. The fast reader,
+`repo.yaml.fast_path`, handles ordinary valid files. Each is imported when it is first needed.
 """
 
 from __future__ import annotations
@@ -25,18 +25,18 @@ from gitmesh.core.model.refusal import (
     Span,
     as_fixes,
 )
-from gitmesh.repo.yaml.fast_path import is_safe_for_fast_reader
 from gitmesh.repo.yaml.git_artifacts import artifact_refusal
 from gitmesh.repo.yaml.strict import (
+    CAPITALISED,
     INTEGER,
     MAX_BYTES,
-    MAX_DEPTH,
     MAX_EVENTS,
     MAX_INTEGER,
     MAX_PROBLEMS,
     WORDS,
     ambiguous,
     format_keys,
+    holds_text,
 )
 from gitmesh.repo.yaml.validate import check
 
@@ -46,19 +46,6 @@ if TYPE_CHECKING:
     from gitmesh.repo.yaml.parse import Document, YamlNode, YamlProblem
 
     _Entry = tuple[YamlNode, YamlNode]
-
-try:
-    from ryaml import loads as _load_fast
-except ImportError:
-    _load_fast = None
-
-
-class _NeedsSlowReaderError(Exception):
-    """The fast reader's value holds something that only the slow reader can judge."""
-
-
-class _TooManyNodesError(Exception):
-    """The fast reader's value has more nodes than a file may have."""
 
 
 def read(file: str, blob: bytes) -> tuple[Json, list[Refusal]]:
@@ -70,68 +57,24 @@ def read(file: str, blob: bytes) -> tuple[Json, list[Refusal]]:
     if (left_by_git := artifact_refusal(file, blob)) is not None:
         return None, [left_by_git]
     try:
-        text = blob.decode("utf-8").removeprefix("\ufeff")
+        text = blob.decode("utf-8-sig")
     except UnicodeDecodeError as error:
-        return None, [_invalid_utf8_refusal(file, blob, error.start)]
-    if _load_fast is not None and is_safe_for_fast_reader(text):
-        try:
-            value = _load_fast(text)
-            _check_fast_result(value)
-        except _TooManyNodesError:
-            return None, [_too_large_refusal(file, f"the file has more than {MAX_EVENTS:,} keys and values")]
-        except (ValueError, _NeedsSlowReaderError):
-            pass
-        else:
-            return value, []
-    return _read_slowly(file, text)
+        return None, [_invalid_utf8_refusal(file, error.object, error.start)]
+    from gitmesh.repo.yaml import fast_path
+
+    try:
+        return fast_path.read_quickly(text), []
+    except fast_path.TooManyNodesError:
+        return None, [_too_large_refusal(file, f"the file has more than {MAX_EVENTS:,} keys and values")]
+    except fast_path.NeedsSlowReaderError:
+        return _read_slowly(file, text)
 
 
 def load_bundled(text: str) -> Json:
-    """Return the value of YAML that ships with gitmesh, and therefore needs no checks."""
-    if _load_fast is not None:
-        return _load_fast(text)
-    value, refusals = _read_slowly("bundled file", text)
+    """Return the value of YAML that ships with gitmesh, and is therefore valid."""
+    value, refusals = read("bundled file", text.encode())
     assert not refusals
     return value
-
-
-def _check_fast_result(value: Json) -> None:
-    """Raise `_NeedsSlowReaderError` if `value` is not strict JSON, `_TooManyNodesError` if too large."""
-    if value is not None and type(value) is not dict and type(value) is not list:
-        raise _NeedsSlowReaderError
-    events = 4
-    level: list[Json] = [value]
-    depth = 0
-    while level:
-        below: list[Json] = []
-        for each in level:
-            kind = type(each)
-            events += 2 if kind is dict or kind is list else 1
-            if kind is dict:
-                _check_keys(each)
-                events += len(each)
-                below += each.values()
-            elif kind is list:
-                below += each
-            elif kind is float or (kind is int and not -MAX_INTEGER <= each <= MAX_INTEGER):
-                raise _NeedsSlowReaderError
-        level = below
-        depth += 1
-        if events > MAX_EVENTS:
-            raise _TooManyNodesError
-        if depth > MAX_DEPTH:
-            raise _NeedsSlowReaderError
-
-
-def _check_keys(mapping: dict[Json, Json]) -> None:
-    """Raise `_NeedsSlowReaderError` if a map key is not a string, is `<<`, or is not in Unicode NFC."""
-    for key in mapping:
-        if (
-            type(key) is not str
-            or key == "<<"
-            or not (key.isascii() or unicodedata.is_normalized("NFC", key))
-        ):
-            raise _NeedsSlowReaderError
 
 
 # --- slow reader ---
@@ -265,7 +208,7 @@ class _ValueBuilder:
                 value=not is_key,
             )
             return _REFUSED
-        if not node.plain:
+        if not node.plain or (text in CAPITALISED and not is_key and holds_text(keys)):
             return text
         if text in WORDS:
             return WORDS[text]
@@ -365,7 +308,7 @@ def locate(blob: bytes, at: At) -> Span:
         return at.span
     from gitmesh.repo.yaml import parse as nodes
 
-    text = blob[:MAX_BYTES].decode("utf-8", "replace").removeprefix("\ufeff")
+    text = blob[:MAX_BYTES].decode("utf-8-sig", "replace")
     node = _parse_document(text).root
     if node is None:
         return Span(1, 1, 1, 1)

@@ -39,6 +39,8 @@ WORDS: dict[str, Json] = {
     **dict.fromkeys(("true", "True", "TRUE"), True),
     **dict.fromkeys(("false", "False", "FALSE"), False),
 }
+CAPITALISED = ("True", "TRUE", "False", "FALSE")
+"""The booleans that keep their spelling at a key that `holds_text`."""
 
 PASTED = {
     **dict.fromkeys("\u201c\u201d\u201e\u201f", '"'),
@@ -54,6 +56,29 @@ def ambiguous(text: str) -> str | None:
     if not text or not (text[0].isdigit() or text[0] in "+-."):
         return None
     return next((meaning for meaning, form in _AMBIGUOUS if form.fullmatch(text)), None)
+
+
+def holds_text(keys: tuple[str | int, ...]) -> bool:
+    """Return whether a service receives the scalar at `keys` as text, in a module or under `values`."""
+    match keys:
+        case ("containers" | "jobs", _, "when", _, *rest) | ("containers" | "jobs", _, *rest):
+            return _holds_container_text(rest)
+        case ("provides", _, "serves", _) | ("provides", _, "provisioner", "command", _):
+            return True
+        case ("values" | "mesh", str(key)) | ("labels" | "environments", _, str(key)):
+            return re.match(r"(?:[^.]+\.)?env\.", key) is not None
+    return False
+
+
+def _holds_container_text(keys: list[str | int]) -> bool:
+    match keys:
+        case ["hostname"] | ["env" | "env-file" | "entrypoint" | "command" | "host", *_]:
+            return True
+        case ["health" | "reload", "command", _]:
+            return True
+        case ["files", _] | ["files", _, "text" | "env" | "properties" | "ini", *_]:
+            return True
+    return False
 
 
 def is_plain_text(text: str) -> bool:

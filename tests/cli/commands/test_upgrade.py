@@ -17,11 +17,14 @@ from gitmesh.app.remote.access import Route
 from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.app.remote.ssh import LoginRejectedError, UnreachableError
 from gitmesh.app.upgrade import nodes, run
+from gitmesh.app.upgrade.plan import release_changes
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assess.verdict import Outcome
 from gitmesh.host.pull.reporting import node_documents
+from gitmesh.trust.declaration_bytes import read_declaration
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import gitmesh
+from tests.cli.small_mesh import commit
 from tests.world import NODES, World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -217,3 +220,76 @@ def test_rollback_to_an_earlier_format_keeps_the_grant(old: OldMesh) -> None:
     current = open_mesh(world.mesh)
     restored = with_earlier_config(current, earlier, current.mesh.assignments["tidy@athens"])
     assert restored.mesh.assignments["tidy@athens"].grants == ("host-job",)
+
+
+FLAGS = """\
+module: {name}
+containers:
+  app:
+    image: registry.example.org/app:1@sha256:{digest}
+    command: [serve, TRUE]
+    env: {{DEBUG: False, CACHE: True}}
+"""
+
+
+def commands_and_variables(world: World) -> dict[str, object]:
+    declaration = read_declaration(world.joined()["nodes/athens/declaration.json"])
+    containers = {
+        name: declaration.assignments[f"{name}@athens"].containers["app"] for name in ("own", "theirs")
+    }
+    return {name: (each.command, each.env) for name, each in containers.items()}
+
+
+def deploy_capitalised_booleans(world: World) -> None:
+    """Deploy a module of the mesh and a vendored one. The override of that one replaces one of its values."""
+    source = world.folder / "catalogue"
+    (source / "modules/theirs").mkdir(parents=True)
+    (source / "modules/theirs/module.yaml").write_text(FLAGS.format(name="theirs", digest="0" * 64))
+    commit(source)
+    assert (
+        gitmesh("catalogue", "vendor", "ours", source.as_uri(), "--yes", "--repo", world.mesh).exit_code == 0
+    )
+    world.write("modules/theirs/module.override.yaml", "containers: {app: {env: {CACHE: FALSE}}}\n")
+    world.write("modules/own/module.yaml", FLAGS.format(name="own", digest="0" * 64))
+    for name in ("own", "theirs"):
+        world.write(f"assignments/athens/{name}.yaml", "values: {env.TRACE: True}\n")
+    world.commit_push()
+    assert world.deploy().pushed
+
+
+def test_booleans_keep_their_deployed_spelling_and_new_ones_arrive_as_typed(old: OldMesh) -> None:
+    world = old.world
+    deploy_capitalised_booleans(world)
+    before, earlier = commands_and_variables(world), open_mesh(world.mesh)
+    assert before["own"] == (("serve", "true"), {"DEBUG": "false", "CACHE": "true", "TRACE": "true"})
+
+    done = gitmesh("upgrade", "--yes", "--repo", world.mesh)
+    assert done.exit_code == 0, done.output
+    assert world.deploy().pushed
+    assert commands_and_variables(world) == before
+
+    world.write("modules/own/module.yaml", FLAGS.format(name="own", digest="0" * 64))
+    world.write("assignments/athens/own.yaml", "values: {env.TRACE: True}\n")
+    world.commit_push()
+    assert world.deploy().pushed
+    typed = (("serve", "TRUE"), {"DEBUG": "False", "CACHE": "True", "TRACE": "True"})
+    assert commands_and_variables(world)["own"] == typed
+
+    current = open_mesh(world.mesh)
+    restored = with_earlier_config(current, earlier, current.mesh.assignments["own@athens"])
+    for path, blob in current.differing(restored.files).items():
+        world.write(path, blob.decode())
+    world.commit_push()
+    assert world.deploy().pushed
+    assert commands_and_variables(world) == before
+
+
+def test_unpushed_commit_with_converted_files_is_resumed(old: OldMesh) -> None:
+    world = old.world
+    deploy_capitalised_booleans(world)
+    for path, blob in release_changes(open_mesh(world.mesh, "HEAD"))[0].items():
+        world.write(path, blob.decode())
+    git(world.mesh, "commit", "-qam", "Interrupted")
+    done = gitmesh("upgrade", "--yes", "--repo", world.mesh)
+    assert done.exit_code == 0, done.output
+    assert open_mesh(world.mesh, "origin/main").mesh.gitmesh == __version__

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from gitmesh.core.model.refusal import At, Code, Span
-from gitmesh.repo.yaml import document, parse
+from gitmesh.repo.yaml import document, fast_path, parse
 from gitmesh.repo.yaml.strict import MAX_BYTES, MAX_DEPTH, MAX_EVENTS, strictly_equal
 from tests.repo.yaml.helpers import read_slowly, refused, start, value_of
 
@@ -227,7 +227,7 @@ def fail_if_parsed(*_: object, **__: object) -> Any:
 @pytest.mark.rule("S24")
 @pytest.mark.parametrize("content", [b"k: v\n" * 1_000_000, b"[" * 5_000_000, b"\xff" * (MAX_BYTES + 1)])
 def test_row_24_a_large_file_is_refused_unparsed(monkeypatch: pytest.MonkeyPatch, content: bytes) -> None:
-    monkeypatch.setattr(document, "_load_fast", fail_if_parsed)
+    monkeypatch.setattr(fast_path, "read_quickly", fail_if_parsed)
     monkeypatch.setattr(document, "_read_slowly", fail_if_parsed)
     value, [refusal] = document.read("f.yaml", content)
     assert (value, refusal.code) == (None, Code.FILE_TOO_LARGE)
@@ -241,8 +241,7 @@ BOMB = "a: &a [x, x]\n" + "".join(
 
 @pytest.mark.rule("S24")
 @pytest.mark.parametrize("text", [BOMB, "a: &a [*a]\n", "&a a: *a\n"])
-def test_row_24_an_alias_bomb_is_never_expanded(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
-    monkeypatch.setattr(document, "_load_fast", fail_if_parsed)
+def test_row_24_an_alias_bomb_is_never_expanded(text: str) -> None:
     assert {code for code, _, _ in refused(text)} == {Code.YAML_FEATURE}
 
 
@@ -373,7 +372,6 @@ def test_node_offsets_match_source_text() -> None:
 
 
 def test_reading_needs_no_slow_import() -> None:
-    pytest.importorskip("ryaml")  # without it, as on Python 3.15, ruamel.yaml reads every file
     program = (
         "import sys; from gitmesh.repo.yaml.document import check, read; "
         "value, refusals = read('f', b'uses: [smtp]'); assert not refusals; "

@@ -16,7 +16,6 @@ from hypothesis import strategies as st
 from ruamel.yaml import YAML
 
 from gitmesh.repo.yaml import document, fast_path
-from gitmesh.repo.yaml.fast_path import is_safe_for_fast_reader
 from gitmesh.repo.yaml.strict import strictly_equal
 from tests.real import EXAMPLE_MESH, PROJECT, shared
 from tests.repo.yaml.helpers import value_of
@@ -25,30 +24,50 @@ from tests.template import TEMPLATE
 pytestmark = pytest.mark.integration
 
 
+def is_read_fast(text: str) -> bool:
+    try:
+        fast_path.read_quickly(text)
+    except fast_path.NeedsSlowReaderError:
+        return False
+    return True
+
+
 def assert_readers_agree(text: str) -> None:
-    """Assert that `read` gives the same result with and without ryaml."""
-    if re.search(fast_path._DOUBTFUL, text):
-        assert fast_path._may_be_ambiguous(text)
+    """Assert that `read` gives the same result with and without the fast reader."""
+    if any(pattern.search(text) for pattern in fast_path._DISPUTED):
+        assert fast_path._ANY_SIGN.search(text)
     value, refusals = document.read("f.yaml", text.encode("utf-8", "surrogatepass"))
-    with mock.patch.object(document, "_load_fast", None):
+    with mock.patch.object(fast_path, "read_quickly", side_effect=fast_path.NeedsSlowReaderError):
         slow_value, slow_refusals = document.read("f.yaml", text.encode("utf-8", "surrogatepass"))
     assert strictly_equal(value, slow_value)
     assert refusals == slow_refusals
-    if not refusals:
-        assert strictly_equal(value, pytest.importorskip("ryaml").loads(text.removeprefix("\ufeff")))
 
 
-@pytest.mark.parametrize("text", ["a: [::1]", "a: {b:}", "a: |\n \tb", "--- >\nb", 'a: "b”', "a: b\n\xa0c"])
-def test_disputed_syntax_is_refused_without_ryaml(monkeypatch, text):
-    monkeypatch.setattr(document, "_load_fast", None)
+@pytest.mark.parametrize(
+    "text",
+    [
+        *("a: [::1]", "a: {b:}", "a: |\n \tb", "--- >\nb", 'a: "b”', "a: b\n\xa0c"),
+        *("a: 'it''s\nnot indented'\n", "a: [b,\nc]\n", "a:\n  b: [c,\n  d]\n"),
+    ],
+)
+def test_disputed_syntax_is_refused(text):
     assert [each.code for each in document.read("f.yaml", text.encode())[1]] == ["yaml-syntax"]
 
 
-def test_bundled_word_lists_are_the_same_without_ryaml(monkeypatch):
-    text = (PROJECT / "gitmesh/credentials/words.yaml").read_text()
-    expected = pytest.importorskip("ryaml").loads(text)
-    monkeypatch.setattr(document, "_load_fast", None)
-    assert strictly_equal(document.load_bundled(text), expected)
+@pytest.mark.parametrize(
+    "text",
+    [
+        (PROJECT / "gitmesh/credentials/words.yaml").read_text(),
+        "a: [no, on, y, =]\n",
+        "a: 'it''s\n  indented'\n",
+        json.dumps({"a": {"b": [1, "c"]}}, indent=2),
+        "- {a: b}\n- [c]\n" * 1000,
+    ],
+    ids=["word lists", "words of YAML 1.1", "folded quotes", "JSON", "many brackets"],
+)
+def test_ordinary_files_are_read_fast(text):
+    assert is_read_fast(text)
+    assert_readers_agree(text)
 
 
 @pytest.mark.parametrize("folder", ["compose", "example-mesh"])
@@ -60,14 +79,14 @@ def test_the_readers_agree_on_real_files(folder: str) -> None:
 
 def test_the_template_is_read_fast() -> None:
     """Importing the slow reader would take a sixth of the time to check the template."""
-    assert [text for text in real_documents("template") if not is_safe_for_fast_reader(text)] == []
+    assert [text for text in real_documents("template") if not is_read_fast(text)] == []
 
 
 def test_the_example_mesh_is_read_fast() -> None:
     slow = [
         file.name
         for file in sorted(EXAMPLE_MESH.rglob("*.yaml"))
-        if not is_safe_for_fast_reader(file.read_text("utf-8"))
+        if not is_read_fast(file.read_text("utf-8"))
     ]
     assert len(slow) <= 1
 
@@ -165,6 +184,7 @@ ENDINGS = ("", "]", "}", "\n", "\nz: 1\n", '"\n', "'\n")
 @example("k: [", ['"a":', "true"], "]")
 @example("k: [", ["null<<|-[,1e3null~", '"a":', "12:30"], "]")
 @example("", ["-", ": ", "x"], "")
+@example("k: [", ['"a" ', ":", "b"], "]")
 @example("k: |\n  {\n", ["j: [a,", "\n"], "b]\n")
 @example("k: 'a:'\n", ["j: 'a", "\n"], "b'\n")
 @given(st.sampled_from(OPENINGS), st.lists(st.sampled_from(PIECES), max_size=12), st.sampled_from(ENDINGS))
@@ -275,9 +295,3 @@ def test_accepted_suite_cases_have_expected_values() -> None:
         assert strictly_equal(value, wanted), name
         read += 1
     assert read > 100
-
-
-def test_only_brackets_that_may_nest_need_the_slow_reader() -> None:
-    assert is_safe_for_fast_reader("- {a: b}\n- [c]\n" * 1000)
-    for level in ("[", "[[a], ", "[']', ", "[a #]\n,"):
-        assert not is_safe_for_fast_reader(level * 2000 + "a" + "]" * 2000 + "\n")

@@ -44,7 +44,7 @@ jobs:
       - name: Save the output for the comment
         if: always() && github.event_name == 'pull_request'
         continue-on-error: true # GitHub Enterprise Server rejects this action
-        uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        uses: actions/upload-artifact@cf430e030ddbb5b0abf93d22962f4752f3646cd9 # v7.0.2
         with:
           name: comment
           path: comment.md

@@ -1,0 +1,1 @@
+"""Convert the files that earlier releases wrote, so that they keep their meaning."""
