@@ -1,9 +1,17 @@
 """Every text file that a user supplies is decoded by the same rule."""
 
+import re
+
 import pytest
 
+from gitmesh.app.backup.storage import read_credential
+from gitmesh.app.errors import UsageError
+from gitmesh.app.forge_setup import ssh_access
+from gitmesh.app.keys import key_file
+from gitmesh.app.nodes.dns_challenge import read_dns_account
 from gitmesh.composefile.common.value import ComposeProblem
 from gitmesh.composefile.read.load import read_lone_env_file
+from gitmesh.trust.people import new_people_files
 
 TEXT = "A=1\r\nB=caf\u00e9\r\n"
 ACCEPTED = [
@@ -35,3 +43,32 @@ def test_another_encoding_is_refused_at_its_line_with_the_accepted_ones(tmp_path
     (problem,) = problems
     assert (problem.at.file, problem.at.line) == (str(tmp_path / ".env"), line)
     assert "UTF-8" in problem.message and "UTF-16" in problem.message
+
+
+def test_a_public_key_from_powershell_is_read_and_keeps_its_owner(tmp_path):
+    key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8g"
+    (file := tmp_path / "ada.pub").write_text(f"{key} ada@laptop\r\n", "utf-16")
+    assert key_file.read_public_key(file) == ssh_access.read_public_key(file) == key
+    assert list(new_people_files({}, [file])) == ["trust/ada.pub"]
+
+
+@pytest.mark.parametrize("password", ["pa$$word", "a${b}$c", "a #b", "it's", 'a"b', r"a\nb", "a b", "$(id)"])
+@pytest.mark.parametrize("quote", ["", '"', "'"])
+def test_a_storage_password_is_never_expanded_or_cut(tmp_path, password, quote):
+    text = f"RESTIC_REST_USERNAME=ada\nexport RESTIC_REST_PASSWORD = {quote}{password}{quote} \r\n"
+    (tmp_path / "login").write_text(text)
+    assert read_credential("rest:https://a.test/", tmp_path / "login", None).text() == f"ada:{password}"
+
+
+def test_files_of_credentials_are_refused_at_their_line(tmp_path):
+    (file := tmp_path / "login").write_bytes(b"A=1\nB=GMCANARY\xe9\n")
+    for read in (
+        lambda: read_credential("rest:https://a.test/", file, None),
+        lambda: read_dns_account("example.org", "cloudflare", file),
+        lambda: key_file.read_key_text(file),
+    ):
+        with pytest.raises(UsageError) as raised:
+            read()
+        message = raised.value.message
+        assert str(file) in message and re.search(r"(:|line )2\b", message) and "UTF-16" in message
+        assert "GMCANARY" not in message

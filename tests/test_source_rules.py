@@ -62,6 +62,19 @@ MAY_COMMIT: Mapping[str, str] = {
     "gitmesh.app.demo.mesh": "the demo's own repository",
 }
 
+# Modules and packages that may recognise or remove a byte order mark.
+MAY_HANDLE_MARKS: Mapping[str, str] = {
+    "gitmesh.text.decoding": "decodes the files that users supply",
+    "gitmesh.repo.yaml": "a mesh's files are strict UTF-8, and an edit keeps their mark",
+    "gitmesh.host.data.drivers.backup_file": "a dump is streamed as bytes, in its database's encoding",
+    "gitmesh.composefile.emit.mounts": "a mounted file is copied with its mark",
+    "gitmesh.composefile.secrets.literals": "likewise",
+}
+MARK_HANDLING = re.compile(
+    r"""\bBOM_UTF|\bdetect_encoding\b|["'](?:\\ufeff|\\xef\\xbb\\xbf|\\xff\\xfe|\\xfe\\xff)["']"""
+    r"""|(?<!encode\()["']utf[-_]?(?:8[-_]sig|16|32)"""
+)
+
 TERMINAL_CALLS = frozenset({"print", "input", "sys.exit", "sys.stdout.write", "sys.stderr.write"})
 KEYWORDS_FROM = 6
 
@@ -240,6 +253,15 @@ def comment_violations(module: str, source: str) -> Iterator[str]:
             yield f"{module}:{token.start[0]}: suppression without a reason"
 
 
+def own_decoding(module: str, source: str) -> Iterator[str]:
+    """Report code that handles encodings itself, because each such reader accepts different files."""
+    if _is_within(module, frozenset(MAY_HANDLE_MARKS)):
+        return
+    for found in MARK_HANDLING.finditer(source):
+        line = source.count("\n", 0, found.start()) + 1
+        yield f"{module}:{line}: handles an encoding or byte order mark; use gitmesh.text.decoding"
+
+
 def broken_rules(module: str, source: str) -> list[str]:
     """Return all rule violations in one module."""
     tree = ast.parse(source)
@@ -257,7 +279,7 @@ def broken_rules(module: str, source: str) -> list[str]:
         )
         for each in check(module, tree)
     ]
-    return [*found, *comment_violations(module, source)]
+    return [*found, *comment_violations(module, source), *own_decoding(module, source)]
 
 
 def source_by_module() -> dict[str, str]:
@@ -306,7 +328,7 @@ def test_only_the_vault_makes_secrets() -> None:
 
 def test_exempt_modules_exist() -> None:
     """Reject stale exemptions, which would apply to any new module with the same name."""
-    assert {*MAY_WRITE, *MAY_BE_RANDOM, *MAY_COMMIT} <= source_by_module().keys()
+    assert {*MAY_WRITE, *MAY_BE_RANDOM, *MAY_COMMIT, *MAY_HANDLE_MARKS} <= source_by_module().keys()
 
 
 BAD = [
@@ -332,6 +354,10 @@ BAD = [
     ("gitmesh.trust.a", "from random import choice", "imports random.choice"),
     ("gitmesh.trust.a", "import os\nos.urandom(3)", "os.urandom"),
     ("gitmesh.app.a", "x = f'gitmesh set {id_} {key}=VALUE'", "not a separate word"),
+    ("gitmesh.app.a", "path.read_text('utf-8-sig')", "byte order mark"),
+    ("gitmesh.app.a", "blob.decode('utf-16')", "byte order mark"),
+    ("gitmesh.app.a", "blob.startswith(codecs.BOM_UTF16_LE)", "byte order mark"),
+    ("gitmesh.app.a", r"text.removeprefix('\ufeff')", "byte order mark"),
     ("gitmesh.repo.git.a", "x = 1  # TODO later", "to-do comment"),
     ("gitmesh.repo.git.a", "import os  # noqa: F401", "without a reason"),
     ("gitmesh.repo.git.a", "import os  # noqa", "without a reason"),

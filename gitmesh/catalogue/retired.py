@@ -13,6 +13,7 @@ from gitmesh.catalogue.lint import DEFINITIONS, Exemption
 from gitmesh.core.definition.retired_forms import HOST_PATH_FIX, RETIRED_PREFIXES
 from gitmesh.core.model.refusal import At
 from gitmesh.repo.yaml.parse import YamlNode, parse, span
+from gitmesh.text.decoding import decode_utf8
 
 _REFERENCE = re.compile(rf"(?<!\$)\$\{{({'|'.join(RETIRED_PREFIXES)})(?=[:}}])[^}}\s]*\}}?", re.ASCII)
 _SECRET = re.compile(r"(?:PASSWORD|PASSWD|SECRET|TOKEN|API_?KEY|PRIVATE_?KEY)", re.ASCII)
@@ -24,7 +25,7 @@ def retired_uses(files: Mapping[str, bytes]) -> tuple[Exemption, ...]:
     found = []
     for file in sorted(files):
         if file.startswith(DEFINITIONS) and file.endswith("/module.yaml"):
-            text = files[file].decode("utf-8", "replace").removeprefix("\ufeff")
+            text = decode_utf8(files[file])
             found += sorted(_retired_uses_in_file(file, text), key=_line_and_column)
     return tuple(found)
 

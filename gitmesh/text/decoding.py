@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from json import detect_encoding
 
 _ACCEPTED = ("utf-8", "utf-8-sig", "utf-16")
 """The library also reports UTF-32, and guesses UTF-16 without a mark from zero bytes."""
+_MARKED = {"utf-8-sig": "UTF-8", "utf-16": "UTF-16", "utf-32": "UTF-32"}
+_CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f]")
+_END_OF_ALPHABETS = "\u0800"
+"""Latin, Greek, Cyrillic, Hebrew and Arabic letters come before this character."""
 
 
 class EncodingError(ValueError):
@@ -29,3 +34,29 @@ def decode_text(blob: bytes, file: str) -> str:
     except UnicodeDecodeError as error:
         readable = error.object[: error.start].decode(encoding)
         raise EncodingError(file, readable.count("\n") + 1) from None
+
+
+def decode_utf8(blob: bytes) -> str:
+    """Return the text of a file whose format allows only UTF-8, replacing invalid bytes.
+
+    Use it for files that another reader validates. Docker, for example, ignores the rules in a UTF-16
+    `.dockerignore`, so gitmesh must not rely on them either.
+    """
+    return blob.decode("utf-8-sig", "replace")
+
+
+def find_marked_line(blob: bytes) -> str | None:
+    """Return the encoding's name if `blob` is one line of text after a byte order mark, otherwise None."""
+    encoding = detect_encoding(blob)
+    if encoding not in _MARKED:
+        return None
+    try:
+        text = blob.decode(encoding)
+    except UnicodeDecodeError:
+        return None
+    if _CONTROL.search(text.rstrip("\r\n")):
+        return None
+    # Most pairs of random bytes are valid UTF-16 too, but few of them are in an alphabet or end a line.
+    is_alphabetic = 2 * sum(each < _END_OF_ALPHABETS for each in text) >= len(text)
+    is_text = encoding != "utf-16" or is_alphabetic or text.endswith("\n")
+    return _MARKED[encoding] if is_text else None

@@ -14,6 +14,7 @@ from typing import Self
 from msgspec import Struct, field
 
 from gitmesh.core.model.ids import NAME
+from gitmesh.text.decoding import EncodingError, decode_text
 from gitmesh.trust.documents import Root
 from gitmesh.trust.keys import InvalidKeyError
 from gitmesh.trust.sshsig import SshKey, verifying_key
@@ -81,7 +82,10 @@ def new_people_files(files: Mapping[str, bytes], paths: Sequence[Path]) -> dict[
     """
     people, new = People.read(files), dict[str, bytes]()
     for path in paths:
-        line = path.read_text("utf-8-sig", "replace").strip()
+        try:
+            line = decode_text(path.read_bytes(), str(path)).strip()
+        except EncodingError:
+            continue  # the command that uses the key reports this
         key = canonical_key(line)
         if key is None or not is_person_key(key) or people.owner_of(key) or People.read(new).owner_of(key):
             continue

@@ -12,6 +12,7 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.remote.access import local_declaration
 from gitmesh.app.status.mail import MailDestination
 from gitmesh.app.status.notify import AlertDestination, WebhookDestination
+from gitmesh.text.decoding import decode_utf8
 from gitmesh.trust.secret import Secret
 
 RECONFIGURE = "gitmesh add alerts"
@@ -57,7 +58,7 @@ class _Variables(Struct, frozen=True):
 
     def file(self, name: str) -> str:
         path = self.text(f"{name}_FILE")
-        return Path(path).read_text("utf-8-sig", "replace") if path else ""
+        return decode_utf8(Path(path).read_bytes()) if path else ""
 
 
 def _own_account(values: _Variables, recipient: str, authority: str) -> MailDestination:

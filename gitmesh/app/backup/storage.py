@@ -6,7 +6,6 @@ import json
 import os
 import re
 import subprocess
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
@@ -14,7 +13,9 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.keys.hand import read_secret_file
 from gitmesh.app.log import warn
 from gitmesh.app.remote.access import missing_ssh_errors
+from gitmesh.app.workspace.input_text import decode_input
 from gitmesh.assets import asset
+from gitmesh.composefile.read.dotenv import split_assignment
 from gitmesh.host.backup.restic import sftp_address, storage_host
 from gitmesh.trust.secret import Secret
 
@@ -99,17 +100,14 @@ def read_credential(url: str, file: Path | None, ask: AskSecret | None) -> Secre
 
 def _read_login(file: Path, variables: Iterable[str]) -> str:
     """Return the values of `variables` in an environment file or AWS profile, or else the whole text."""
-    blob = read_secret_file(file).reveal()
-    try:
-        text = blob.decode("utf-16" if blob.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig")
-    except UnicodeDecodeError:
-        raise UsageError(f"{file} is not a text file\nsave it as UTF-8") from None
+    text = decode_input(read_secret_file(file).reveal(), file)
+    assignments = list(filter(None, map(split_assignment, text.split("\n"))))
     values = []
-    for name in variables:
-        found = re.findall(rf"""(?im)^ *(?:export +)?{name} *= *(["']?)(.+?)\1\s*$""", text)
+    for variable in variables:
+        found = [value.strip() for name, value in assignments if name.upper() == variable and value.strip()]
         if len(found) != 1:
             return text.strip()
-        values.append(found[0][1])
+        values.append(re.sub(r"""^(["'])(.+)\1$""", r"\2", found[0]))
     return ":".join(values)
 
 

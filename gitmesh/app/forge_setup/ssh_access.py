@@ -10,6 +10,7 @@ from urllib.parse import SplitResult, urlsplit
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.remote.access import missing_ssh_errors
+from gitmesh.app.workspace.input_text import decode_input
 from gitmesh.forge.base import DeployKey, Forge, ForgeChange
 from gitmesh.forge.settings import plan_keys
 from gitmesh.trust.keys import SigningKey
@@ -31,7 +32,7 @@ def is_same_repository(first: str, second: str) -> bool:
 
 def read_public_key(path: Path) -> str:
     """Return the key in an OpenSSH public key file. Raise `UsageError` for any other file."""
-    words = path.read_text(errors="replace").split()[:2]
+    words = decode_input(path.read_bytes(), path).split()[:2]
     if len(words) < 2 or not words[0].startswith(_KEY_TYPES):
         raise UsageError(f"{path} is not an SSH public key\npass the file whose name ends in .pub")
     return " ".join(words)

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 
+from gitmesh.composefile.read.dotenv import split_assignment
 from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Mesh
+from gitmesh.text.decoding import EncodingError, decode_text
 from gitmesh.trust.secret import Secret
 
 LEGO = "lego"
@@ -16,7 +17,7 @@ CREDENTIALS_HELP = (
     "write your provider's variables to a file, one on each line, such as CF_DNS_API_TOKEN=...\n"
     f"{PROVIDER_LIST}"
 )
-_VARIABLE = re.compile(r"(?:export +)?[A-Z][A-Z0-9_]* *=(?P<value>[^=].*)")
+_NAME = re.compile(r"[A-Z][A-Z0-9_]*")
 _CONTINUATION = re.compile(r"[ \t]+\\[ \t]*(?=\r?$)", re.MULTILINE)
 """Ends each line of the shell commands in lego's documentation."""
 _QUOTED = re.compile(r""" *("[^"]+"|'[^']+')(?:[ \t]+#.*)?""")
@@ -49,17 +50,15 @@ def is_dns_credentials(mesh: Mesh, secret_id: str) -> bool:
 
 def prepare_dns_credentials(value: Secret) -> Secret:
     """Return the NAME=value lines in UTF-8 without a byte order mark. Raises `DnsCredentialsError`."""
-    raw = value.reveal()
-    encoding = "utf-16" if raw.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig"
     try:
-        text = _CONTINUATION.sub("", raw.decode(encoding))
-    except UnicodeDecodeError:
-        raise DnsCredentialsError("the credentials are not UTF-8 text") from None
+        text = _CONTINUATION.sub("", decode_text(value.reveal(), "credentials"))
+    except EncodingError as error:
+        raise DnsCredentialsError(f"line {error.line}: {error.cause}; {error.fix}") from None
     lines = [line.strip(" \t\r") for line in text.split("\n")]
     for number, line in enumerate(lines, 1):
         if problem := _line_problem(line):
             raise DnsCredentialsError(f"line {number} {problem}")
-    if not any(_VARIABLE.fullmatch(line) for line in lines):
+    if not any(map(split_assignment, lines)):
         raise DnsCredentialsError("the credentials have no NAME=value line")
     return Secret(text.encode())
 
@@ -70,12 +69,13 @@ def _line_problem(line: str) -> str | None:
         return "ends in a carriage return (CR) alone; save the file with LF or CRLF line endings"
     if not line or line.startswith("#"):
         return None
-    variable = _VARIABLE.fullmatch(line)
-    if variable is None:
+    name, written = split_assignment(line) or ("", "")
+    has_tab_around_name = "\t" in line.removesuffix(written)
+    if not _NAME.fullmatch(name) or has_tab_around_name or written[:1] in ("", "="):
         return "is not NAME=value with an upper-case name"
-    quoted = _QUOTED.fullmatch(variable["value"])
-    without_comment = quoted or _COMMENT.fullmatch(variable["value"])
-    value = without_comment[1] if without_comment else variable["value"]
+    quoted = _QUOTED.fullmatch(written)
+    without_comment = quoted or _COMMENT.fullmatch(written)
+    value = without_comment[1] if without_comment else written
     if not value.isprintable():
         return "has a tab or an invisible character in its value"
     for pattern, problem in () if quoted else _MISREAD_VALUES.items():

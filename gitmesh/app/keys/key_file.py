@@ -6,6 +6,7 @@ from pathlib import Path
 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.log import warn
+from gitmesh.app.workspace.input_text import decode_input
 from gitmesh.trust.keys import InvalidKeyError, raw_signing_key
 from gitmesh.trust.people import canonical_key
 from gitmesh.trust.sshsig import SshKey
@@ -23,11 +24,9 @@ def check_no_private_keys(*texts: str) -> None:
 def read_key_text(path: Path, *, only: bool = False) -> str:
     """Return a key file's text. If it has several keys, warn, or with `only` raise UsageError."""
     try:
-        text = path.read_text("utf-8-sig").strip()
+        text = decode_input(path.read_bytes(), path).strip()
     except OSError as error:
         raise UsageError(f"{path}: {error.strerror}") from None
-    except UnicodeDecodeError:
-        raise UsageError(f"{path}: not UTF-8 text\nif the file is a public key, save it as UTF-8") from None
     count = len({key for line in text.splitlines() if (key := canonical_key(line.strip()))})
     if count > 1:
         if only:

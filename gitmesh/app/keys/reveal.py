@@ -12,6 +12,7 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.keys.recipients import check_key_not_removed, load_current_roots
 from gitmesh.app.names import matching_ids, only_match, select_id
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.input_text import decode_input
 from gitmesh.app.workspace.local_git import mailbox_url
 from gitmesh.app.workspace.origin import fetch_files, operator_access
 from gitmesh.trust import canonical
@@ -52,10 +53,7 @@ def _choose_recipient(root: Root, people: People, to: str | None) -> str:
         return candidates[0]
     if to is None:
         raise UsageError(f"no recipient was specified\n  pass --to with one of {choices}")
-    try:
-        text = Path(to).read_text("utf-8") if Path(to).is_file() else to
-    except UnicodeDecodeError:
-        raise UsageError(f"{to} is not a public key") from None
+    text = decode_input(Path(to).read_bytes(), Path(to)) if Path(to).is_file() else to
     if to.startswith("AGE-SECRET-KEY-"):
         raise UsageError("--to was given a private key\n  pass the key's file name or its public key")
     line = _public_key_in(text)

@@ -15,6 +15,7 @@ from gitmesh.app.errors import UsageError
 from gitmesh.app.provisioner_trial.consumer import declare_consumer, neighbour_values
 from gitmesh.app.provisioner_trial.lifecycle import ADMIN, ConsumerLifecycle, ProtocolBreachError
 from gitmesh.app.provisioner_trial.local_shell import local_shell
+from gitmesh.app.workspace.input_text import decode_input
 from gitmesh.catalogue.lint import LintResult
 from gitmesh.core.definition.checker import module_refusal
 from gitmesh.core.model.declaration import ConsumerSpec, ProvisionSpec
@@ -102,8 +103,8 @@ def _admin_password(file: Path | None) -> Secret:
     if file is None:
         return generate_secret("alnum", None, {})
     try:
-        return Secret(file.read_text().removesuffix("\n"))
-    except (OSError, UnicodeError):
+        return Secret(decode_input(file.read_bytes(), file).removesuffix("\n").removesuffix("\r"))
+    except OSError:
         raise UsageError(f"--admin-file: {file} is not a readable text file") from None
 
 

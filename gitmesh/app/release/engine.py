@@ -28,6 +28,7 @@ from gitmesh.app.release.source import BuildSource
 from gitmesh.core.model.declaration import registry_of
 from gitmesh.core.model.mesh import image_architecture
 from gitmesh.images.registry import RemoteImage, describe_image
+from gitmesh.text.decoding import decode_utf8
 from gitmesh.text.safe import safe
 from gitmesh.text.wording import join_with_and
 from gitmesh.trust.secret import Secret
@@ -138,7 +139,7 @@ class BuildEngine(Struct, frozen=True):
 
     def _syntax_hint(self, source: BuildSource) -> str:
         """Return a line about syntax that this engine may lack, or ""."""
-        used = join_with_and(newer_syntax(source.dockerfile.read_text("utf-8-sig", errors="replace")))
+        used = join_with_and(newer_syntax(decode_utf8(source.dockerfile.read_bytes())))
         if used and self.name == "podman":
             fix = (
                 "which an older podman lacks; if the error is about that, upgrade it or pass --engine docker"

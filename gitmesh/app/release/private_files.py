@@ -21,6 +21,7 @@ from gitmesh.app.workspace.local_git import git_output, has_uncommitted
 from gitmesh.composefile.read.load import read_lone_env_file
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.repo.git.run import query_git
+from gitmesh.text.decoding import decode_utf8
 
 _PRIVATE = re.compile(r"\.(git|envrc|netrc|pypirc|env(\..+)?)|.+\.(env|key)|id_(rsa|ecdsa|ed25519)")
 _SAMPLE = re.compile(r"(^|[._-])(example|sample|template|dist)(\.env)?$")
@@ -81,7 +82,7 @@ def discount_unused_files(source: BuildSource) -> BuildSource:
 
 def used_paths(source: BuildSource, paths: Sequence[str]) -> Iterator[str]:
     """Yield those of the context's `paths` that the build may use, whichever engine runs it."""
-    dockerfile = source.dockerfile.read_text("utf-8-sig", errors="replace")
+    dockerfile = decode_utf8(source.dockerfile.read_bytes())
     # A mount reads the context without COPY, and so may the ONBUILD steps of a base image.
     copied = ["**"] if "--mount" in dockerfile else _copied_patterns(dockerfile) or ["**"]
     ignore_files = {each for engine in ("docker", "podman") for each in _find_ignore_files(source, engine)}
@@ -105,7 +106,7 @@ def holds_credentials(variable_file: Path, public: Container[str]) -> bool:
 def _exposed_paths(source: BuildSource, ignore_file: Path, secret_files: Sequence[Path]) -> dict[str, str]:
     """Return the private paths that are copied despite `ignore_file`, each with a pattern to exclude it."""
     rules = _read_rules(ignore_file) if ignore_file.is_file() else []
-    copied = _copied_patterns(source.dockerfile.read_text("utf-8-sig", errors="replace"))
+    copied = _copied_patterns(decode_utf8(source.dockerfile.read_bytes()))
     exclusions = {path: path for path in _secret_paths(source.folder, secret_files, rules)}
     exclusions |= {path: f"**/{posixpath.basename(path)}" for path in _private_paths(source.folder, rules)}
     return {path: each for path, each in exclusions.items() if any(_matches(one, path) for one in copied)}
@@ -124,7 +125,7 @@ def _find_ignore_files(source: BuildSource, engine: str) -> list[Path]:
 
 
 def _read_rules(file: Path) -> list[_IgnoreRule]:
-    lines = file.read_text("utf-8-sig", errors="replace").splitlines()
+    lines = decode_utf8(file.read_bytes()).splitlines()
     texts = [line.strip() for line in lines if line.strip() and not line.startswith("#")]
     return [_IgnoreRule(_normalise(text.removeprefix("!").strip()), text.startswith("!")) for text in texts]
 
@@ -143,7 +144,7 @@ def _reaches_image(source: BuildSource, path: str) -> bool:
     holds: dict[str, set[str]] = {}
     was_copied: dict[str, bool] = {}
     last = ""
-    for number, stage in enumerate(read_stages(source.dockerfile.read_text("utf-8-sig", errors="replace"))):
+    for number, stage in enumerate(read_stages(decode_utf8(source.dockerfile.read_bytes()))):
         places, in_layer = set(holds.get(stage.base, ())), was_copied.get(stage.base, False)
         for step in stage.steps:
             if isinstance(step, Copy):

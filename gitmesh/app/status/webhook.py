@@ -18,6 +18,7 @@ from msgspec import Struct
 
 from gitmesh import fsops
 from gitmesh.core.model.mesh import Json
+from gitmesh.text.decoding import EncodingError, decode_text
 
 TIMEOUT_SECONDS = 15
 UNTRUSTED_FIX = "the alerts service accepts a private authority's certificate as the secret `authority`"
@@ -51,8 +52,11 @@ class _NoRedirect(urllib.request.HTTPRedirectHandler):
 def post_webhook(url_or_file: str, body: Mapping[str, Json], now: int) -> DeliveryFailure | None:
     """Post `body` to a URL, or to the URL stored in a file. Return None on success."""
     try:
-        is_file = url_or_file.startswith("/")
-        url = fsops.read_private(Path(url_or_file)).decode("utf-8-sig").strip() if is_file else url_or_file
+        url = url_or_file
+        if url_or_file.startswith("/"):
+            url = decode_text(fsops.read_private(Path(url_or_file)), url_or_file).strip()
+    except EncodingError as error:
+        return DeliveryFailure(f"{url_or_file}:{error.line}: {error.cause}; {error.fix}")
     except fsops.ExposedFileError:
         return DeliveryFailure(f"{url_or_file} is readable by other users; try: chmod 600 {url_or_file}")
     except OSError as error:

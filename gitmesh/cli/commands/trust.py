@@ -26,6 +26,7 @@ from gitmesh.app.keys.role_edits import (
     require_release,
 )
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.input_text import decode_input
 from gitmesh.cli import completers
 from gitmesh.cli.options import Command, format_option, repo_option
 from gitmesh.cli.output.commit_hints import print_commit_hint
@@ -39,7 +40,7 @@ from gitmesh.cli.output.trust_root import (
 from gitmesh.cli.trust_options import root_signing, signing_options
 from gitmesh.trust.people import display_key, people_file
 
-_MAX_VAULT_KEYS_CHARS = 64 << 10
+_MAX_VAULT_KEYS_BYTES = 64 << 10
 
 
 def _role_options(command: Command) -> Command:
@@ -274,8 +275,8 @@ def vault(
     """
 
     def read_keys() -> str:
-        with click.open_file(str(keys_file), encoding="utf-8") as file:
-            return str(file.read(_MAX_VAULT_KEYS_CHARS))
+        with click.open_file(str(keys_file), "rb") as file:
+            return decode_input(file.read(_MAX_VAULT_KEYS_BYTES), keys_file)
 
     with report_errors_as(form):
         checkout = open_mesh(repo)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal
 from gitmesh.repo.yaml.document import locate
+from gitmesh.text.decoding import decode_utf8
 
 OVERRIDE = "module.override.yaml"
 _MISNAMED_OVERRIDE = re.compile(r"(?i)(module[._-])?overr?ides?\.ya?ml|module\.ya?ml\.override")
@@ -59,7 +60,7 @@ def empty_keys(at: At, blob: bytes, patch: Json) -> Iterator[Refusal]:
 
 def _is_explicit_null(blob: bytes, at: At) -> bool:
     span = locate(blob, replace(at, value=True))
-    line = blob.decode("utf-8-sig").split("\n")[span.line - 1]
+    line = decode_utf8(blob).split("\n")[span.line - 1]
     return line[span.column - 1 : span.end_column - 1].lower() in ("null", "~")
 
 

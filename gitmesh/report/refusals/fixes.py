@@ -24,6 +24,7 @@ from gitmesh.core.model.refusal import (
 from gitmesh.repo.yaml.document import locate, read
 from gitmesh.repo.yaml.edit import UneditableError, drop, put
 from gitmesh.repo.yaml.parse import span
+from gitmesh.text.decoding import decode_utf8
 
 _PLACEHOLDERS: Mapping[str, Schema] = {
     "VALUE": {},
@@ -91,7 +92,7 @@ def _text_edits(fix: Fix, refused: At, files: Mapping[str, bytes]) -> Iterator[J
         if at.file not in files or at.file.startswith(_GENERATED_FOLDERS) or not at.file.endswith(".yaml"):
             raise UneditableError("the file is not editable YAML")
         blob = edited.get(at.file, files[at.file])
-        text = blob.decode("utf-8-sig", "replace")
+        text = decode_utf8(blob)
         for start, end, new in _splices(edit, at, text, fix.types):
             yield {"file": at.file, **asdict(span(text, start, end)), "text": new}
             text = text[:start] + new + text[end:]

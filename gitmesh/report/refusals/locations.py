@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from gitmesh.core.model.refusal import At, Refusal, Span
 from gitmesh.repo.yaml.document import locate
+from gitmesh.text.decoding import decode_utf8
 from gitmesh.text.safe import display_width, safe
 
 MAX_LINE_COLUMNS = 100
@@ -102,7 +103,7 @@ def _source_line(file: str, blob: bytes, span: Span) -> SourceLine | None:
     """Return the line at `span` with passwords masked, or None if the file must not be quoted."""
     if file.startswith(_NEVER_QUOTED_FOLDERS) or not file.endswith(".yaml"):
         return None
-    lines = blob.decode("utf-8", "replace").removeprefix("\ufeff").split("\n")
+    lines = decode_utf8(blob).split("\n")
     if not 0 < span.line <= len(lines):
         return None
     line = _URL_CREDENTIALS.sub(lambda found: "*" * len(found[0]), lines[span.line - 1].removesuffix("\r"))

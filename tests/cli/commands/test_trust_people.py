@@ -280,7 +280,7 @@ def test_invalid_join_writes_nothing(
     begun: MeshSetup, tmp_path: Path, arguments: list[str], said: str
 ) -> None:
     (tmp_path / "FILE").write_text("{}")
-    (tmp_path / "WIDE").write_text("ssh-ed25519 AAAA", "utf-16")
+    (tmp_path / "WIDE").write_text("ssh-ed25519 AAAA", "utf-32")
     (tmp_path / "MACHINE").write_text(current_root(begun).roles.deployer.keys[0])
     given = [str(tmp_path / each) if each.isupper() else each for each in arguments]
     assert said in run(begun, "join", *given, code=2)
