@@ -23,6 +23,7 @@ from gitmesh.core.resolve.bindings import ResolvedSecret
 from gitmesh.core.resolve.handed_values import why_unwritable
 from gitmesh.repo.git.path_grammar import DOCUMENT_LIMIT, PathFault, Shape, classify_path
 from gitmesh.repo.yaml.document import read
+from gitmesh.text.decoding import find_marked_line
 from gitmesh.trust.documents import Root
 from gitmesh.trust.secret import Secret
 from gitmesh.trust.sops_rules import RULES, sops_rules
@@ -34,6 +35,10 @@ _MAX_VALUE_BYTES = DOCUMENT_LIMIT // 2
 _VARIABLE = re.compile(rf"(?:(?!env\.)(?P<service>{NAME}(?:@{NAME})?)\.)?(?:env\.)?(?P<name>\w*[A-Z_]\w*)")
 """`[SERVICE.][env.]NAME` with a capital or underscore, which no secret's name has."""
 _NEWLINE_WARNING = "warning: the value ends in a newline; for a password, repeat with --strip-newline"
+
+
+class MarkedSecretError(RefusedError):
+    """A one-line secret starts with a byte order mark, which no way of delivering it would remove."""
 
 
 def hand_secret(
@@ -55,12 +60,14 @@ def hand_secret(
     roots = load_current_roots(checkout)
     root = roots.chain[-1].root
     to, left_out = handed_recipients(checkout, roots)
-    value, affix_notes = _strip_module_affixes(checkout, readers or (name,), read_value())
+    value = read_value()
     if any(is_dns_credentials(checkout.mesh, id_) for id_ in readers or (name,)):
         try:
             value = prepare_dns_credentials(value)
         except DnsCredentialsError as error:
             raise RefusedError(f"{name}: {error}") from None
+    refuse_marked_line(name, value)
+    value, affix_notes = _strip_module_affixes(checkout, readers or (name,), value)
     _check_contracts(name, value, readers)
     _check_formats(checkout, dict.fromkeys(readers, value))
     from gitmesh.app.keys.certificate import prepare_certificate  # imported late: it loads cryptography
@@ -91,6 +98,7 @@ def hand_variables(checkout: Checkout, values: Mapping[str, Secret]) -> MeshEdit
     by_reader: dict[str, Secret] = {}
     for name, value in values.items():
         readers = _find_readers(checkout, name, new=True)
+        refuse_marked_line(name, value)
         _check_contracts(name, value, readers)
         by_reader |= dict.fromkeys(readers, value)
     _check_formats(checkout, by_reader)
@@ -185,7 +193,20 @@ def read_secret(stream: IO[bytes]) -> Secret:
 def strip_newline(value: Secret) -> Secret:
     """Return `value` without one trailing LF or CRLF."""
     raw = value.reveal()
+    if find_marked_line(raw):
+        return value  # without half of its newline, UTF-16 would pass for a binary key
     return Secret(raw.removesuffix(b"\r\n" if raw.endswith(b"\r\n") else b"\n"))
+
+
+def refuse_marked_line(name: str, value: Secret) -> None:
+    """Raise MarkedSecretError if an editor or shell put a byte order mark before a one-line value."""
+    if encoding := find_marked_line(value.reveal()):
+        convert = "tail -c +4" if encoding == "UTF-8" else f"iconv -f {encoding} -t UTF-8"
+        raise MarkedSecretError(
+            f"{name}: the value starts with a {encoding} byte order mark (BOM), which would become part of "
+            "the secret\nsave the value as UTF-8 without a BOM, or convert its file and supply the new one",
+            f"{convert} FILE > NEW_FILE",
+        )
 
 
 def _strip_module_affixes(

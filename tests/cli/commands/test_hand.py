@@ -452,6 +452,33 @@ def test_the_roots_are_verified_once(world: World, monkeypatch: pytest.MonkeyPat
     assert verified.call_count == 1
 
 
+def test_a_line_with_a_byte_order_mark_is_refused_until_it_is_converted(world: World) -> None:
+    marked, converted = world.folder / "FILE", world.folder / "NEW_FILE"
+    for encoding in ("utf-8", "utf-16-le", "utf-16-be"):
+        marked.write_bytes(f"\ufeff{VALUE}\r\n".encode(encoding))
+        done = hand(world, TOKEN, "--file", marked, "--strip-newline", "--format", "json")
+        assert done.exit_code == 3 and "byte order mark" in done.output and VALUE not in done.output
+        subprocess.run(
+            ["sh", "-c", json.loads(done.stdout)["error"]["command"]], cwd=world.folder, check=True
+        )
+        assert hand(world, TOKEN, "--file", converted, "--strip-newline").exit_code == 0
+        assert decrypt_supplied(world) == VALUE.encode()
+
+
+@pytest.mark.parametrize("key", ["env.TOKEN", "env.TOKEN_FILE"])
+def test_a_variable_with_a_byte_order_mark_is_not_sent_to_a_file(world: World, key: str) -> None:
+    words = ["set", "gitea", key, "--secret", "--repo", str(world.mesh)]
+    done = CliRunner().invoke(cli, words, input=f"{VALUE}\r\n".encode("utf-16"))
+    assert done.exit_code == 3 and "byte order mark" in done.output and "TOKEN_FILE" not in done.output
+
+
+def test_binary_and_multiline_values_keep_their_first_bytes(world: World) -> None:
+    allow_multiline(world)
+    for value in (b"\xff\xfe" + bytes(range(0x50, 0x6E)), PEM.encode("utf-8-sig")):
+        assert hand(world, TOKEN, said=value).exit_code == 0
+        assert decrypt_supplied(world) == value
+
+
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_dns_credentials_from_windows_are_converted(world: World, encoding: str) -> None:
     name, text = "lego@delphi.credentials", f"CF_DNS_API_TOKEN={VALUE}\r\n"
