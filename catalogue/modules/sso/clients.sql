@@ -36,14 +36,15 @@ FROM user, oauth2_application AS client
 WHERE user.type = 0 AND user.is_active AND NOT user.prohibit_login AND client.client_id GLOB 'gitmesh-*';
 
 -- An existing grant keeps its ID, so its refresh tokens stay valid.
+-- The conflicts name no columns, because Gitea 29 added one to the unique index.
 INSERT INTO oauth2_grant (user_id, application_id, scope, created_unix) SELECT * FROM gitmesh_grant WHERE TRUE
-ON CONFLICT (user_id, application_id) DO UPDATE SET scope = excluded.scope WHERE scope IS NOT excluded.scope;
+ON CONFLICT DO UPDATE SET scope = excluded.scope WHERE scope IS NOT excluded.scope;
 
 -- Gitea replaces the scope with any other that a user approves, also for the tokens that it has already issued.
 CREATE TRIGGER IF NOT EXISTS gitmesh_scope_changed AFTER UPDATE OF scope ON oauth2_grant BEGIN
     INSERT INTO oauth2_grant (user_id, application_id, scope, created_unix)
     SELECT * FROM gitmesh_grant WHERE user_id = new.user_id
-    ON CONFLICT (user_id, application_id) DO UPDATE SET scope = excluded.scope WHERE scope IS NOT excluded.scope;
+    ON CONFLICT DO UPDATE SET scope = excluded.scope WHERE scope IS NOT excluded.scope;
 END;
 
 CREATE TRIGGER IF NOT EXISTS gitmesh_user_added AFTER INSERT ON user BEGIN
