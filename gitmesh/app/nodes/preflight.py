@@ -50,8 +50,13 @@ from gitmesh.trust.documents import MOVED_REF
 
 GIT_HOME = "/srv/git"
 _LOGIN_HOME = '"$(getent passwd "${SUDO_USER:-root}" | cut -d: -f6)"'
-LIST_SSH_KEYS = f"grep -hsE '^(ssh|ecdsa|sk)-' {_LOGIN_HOME}/.ssh/authorized_keys"
-"""A command that lists the login user's unrestricted SSH keys. Restricted keys must not gain push access."""
+LIST_SSH_KEYS = (
+    f"grep -hsE '^(ssh|ecdsa|sk)-' {_LOGIN_HOME}/.ssh/authorized_keys | sed '/dotty_ssh[[:space:]]*$/d'"
+)
+"""A command that lists the login user's SSH keys that may gain permanent push access.
+
+It omits restricted keys, and the keys of DigitalOcean's web console, whose expiry is only in their comment.
+"""
 UNDO_ARCHIVE = f"/{ETC}/undone.tar"
 """The archive in which `--undo` saves the node's keys and state."""
 _LOCAL_SUFFIXES = (".home.arpa", ".internal", ".local")
@@ -248,7 +253,8 @@ def machine_conflicts(survey: Survey) -> Iterator[Obstacle]:
 def key_obstacles(survey: Survey) -> Iterator[Obstacle]:
     if survey.host != HERE and not survey.one("key"):
         problem = (
-            "the login user's authorized_keys has no key without options, so no key would get push access"
+            "the login user's authorized_keys has no permanent key without options, "
+            "so no key would get push access"
         )
         yield Obstacle(problem, shlex.join(["ssh-copy-id", "-f", survey.host]))
 

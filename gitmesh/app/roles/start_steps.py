@@ -41,7 +41,7 @@ _OPERATOR_KEY_OPTIONS = r'restrict,command="exec git-shell -c \"$SSH_ORIGINAL_CO
 _GIT_SSH_KEY = f"/{ETC}/controller/git"
 """The SSH key that gives the root user access to git, for the controller job that renews deployments."""
 AUTHORIZE_OPERATORS = (
-    f"{LIST_SSH_KEYS} {_GIT_SSH_KEY}.pub | while read -r key; do\n"
+    f"({LIST_SSH_KEYS}; grep -s . {_GIT_SSH_KEY}.pub) | while read -r key; do\n"
     f"  grep -qsF \"$key\" {_AUTHORIZED_KEYS} || printf '%s %s\\n' '{_OPERATOR_KEY_OPTIONS}' \"$key\"\n"
     f"done | {_AS_GIT} tee -a {_AUTHORIZED_KEYS}"
 )
