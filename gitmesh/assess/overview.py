@@ -28,6 +28,7 @@ from gitmesh.core.model.frozen_text import (
     parse_failed_job,
 )
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
+from gitmesh.text.program_errors import REGISTRY_RATE_LIMITED
 from gitmesh.text.wording import join_with_and
 
 _LOGS = Hint("gitmesh logs {subject}")
@@ -56,7 +57,7 @@ _HINTS: Mapping[Reason, Sequence[Hint]] = {
     Reason.AWAITS_RELEASE: (_LOGS,),
     Reason.RELEASE_FAILED: (_ROLLBACK, _LOGS),
     Reason.AWAITS_JOB: (_LOGS,),
-    Reason.IMAGE_UNAVAILABLE: (Hint("gitmesh image pin {module}", remark="if the digest is wrong"),),
+    Reason.IMAGE_UNAVAILABLE: (Hint("gitmesh image pin {module}", remark="if the digest is wrong"), _RETRY),
     Reason.PORT_TAKEN: (Hint("ss -tulpn", "{node}"),),
     Reason.VALUE_WITHHELD: (Hint("gitmesh explain {lead}"),),
     Reason.ROLLED_BACK: (_ROLLBACK, _LOGS, _RETRY),
@@ -317,6 +318,8 @@ def _commands_for_reason(condition: Condition, status: MeshStatus) -> list[Hint]
         return [Hint("gitmesh explain awaits-deploy")]  # the deployed controller cannot help
     if condition.reason is Reason.AWAITS_DEPLOY and status.controller:
         return [Hint("gitmesh deploy", node_of(status.controller), remark="to see why the deploy is blocked")]
+    if condition.reason is Reason.IMAGE_UNAVAILABLE and REGISTRY_RATE_LIMITED.search(condition.message):
+        return [Hint("gitmesh help update-images rate-limits", remark="to add a registry login or a mirror")]
     if condition.reason is Reason.NODE_REVOKED:
         for node in status.nodes:
             if node.node == subject and node.removal_command:

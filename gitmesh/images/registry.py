@@ -20,6 +20,7 @@ from msgspec import field
 from gitmesh.core.model.declaration import qualify_image, registry_of
 from gitmesh.core.model.mesh import Json, Registry
 from gitmesh.core.model.partial_struct import PartialStruct
+from gitmesh.text.program_errors import REGISTRY_DENIED, REGISTRY_RATE_LIMITED, compile_phrases
 from gitmesh.trust.secret import Secret
 
 SKOPEO = "skopeo"
@@ -30,15 +31,13 @@ MAX_PARALLEL_QUERIES = 8
 _FIRST_BUILD_YEAR = 2013
 """An earlier date is the placeholder of a reproducible build."""
 _MESSAGE = re.compile(r'msg="(.*)"')
-_DENIED = re.compile(r"unauthorized|authentication required|denied|invalid username", re.IGNORECASE)
 _LOCAL_FILE = re.compile(
     r'(?:open|stat|mkdir) /[^:]*: permission denied|reading JSON file .*?(?=\\n|"$)', re.M
 )
 """skopeo's error about a file on its own machine, such as the one with its logins."""
-_RATE_LIMITED = re.compile(r"too ?many ?requests|StatusCode: 429", re.IGNORECASE)
 _MALFORMED = "invalid reference format"
-_DOWN = re.compile(r"dial tcp|handshake timeout|(status|code|registry):? 50[234]\b", re.IGNORECASE)
-_UNKNOWN = re.compile(r"manifest unknown|name unknown|not found|StatusCode: 404", re.IGNORECASE)
+_DOWN = compile_phrases("dial tcp", "handshake timeout", "(?:status|(?:Status)?Code|registry):? 50[234]")
+_UNKNOWN = compile_phrases("manifest unknown", "name unknown", "not found", "StatusCode: 404")
 
 
 class RegistryError(Exception):
@@ -234,7 +233,7 @@ def needs_login(image: str, registries: Mapping[str, Registry]) -> bool:
     with suppress(RegistryError):
         done = _run_skopeo(source, registries, ("inspect", "--raw", "--no-creds"), _TIMEOUT_SECONDS)
         errors = done.stderr.decode(errors="replace")
-        return bool(done.returncode and _DENIED.search(errors) and not _LOCAL_FILE.search(errors))
+        return bool(done.returncode and REGISTRY_DENIED.search(errors) and not _LOCAL_FILE.search(errors))
     return False
 
 
@@ -257,7 +256,7 @@ def _parse_response(name: str, blob: bytes) -> dict[str, Json]:
 def _query_registry(
     image: str, registries: Mapping[str, Registry], *arguments: str, timeout: int = _TIMEOUT_SECONDS
 ) -> bytes:
-    """Return skopeo's output for `image`, using any mirror and, if denied, the mesh's credential."""
+    """Return skopeo's output for `image`, using any mirror and, if refused, the mesh's credential."""
     own, _, rest = image.partition("/")
     spec, private_errors = registries.get(own, Registry()), ""
     if isinstance(spec, RegistryWithLogin) and spec.addresses and (login := spec.login()):
@@ -270,8 +269,7 @@ def _query_registry(
                 private_errors = done.stderr.decode(errors="replace")
     name = f"{spec.mirror or own}/{rest}"
     host, done, login = registry_of(name), _run_skopeo(name, registries, arguments, timeout), None
-    is_denied = done.returncode and _DENIED.search(done.stderr.decode(errors="replace"))
-    if is_denied and isinstance(spec, RegistryWithLogin) and (login := spec.login()):
+    if _may_succeed_with_login(done) and isinstance(spec, RegistryWithLogin) and (login := spec.login()):
         done = _run_skopeo_with_login(name, registries, arguments, timeout, login)
     if done.returncode == 0:
         return done.stdout
@@ -283,9 +281,9 @@ def _query_registry(
         raise RegistryError(
             f"{SKOPEO} cannot use a local file ({cause}){_origin(registries)}; repair or remove it"
         )
-    if _RATE_LIMITED.search(errors):
-        raise RateLimitError(f"the rate limit of {host} is exceeded{_origin(registries)}")
-    if _DENIED.search(errors):
+    if REGISTRY_RATE_LIMITED.search(errors):
+        raise _rate_limit_error(host, registries, has_used_login=login is not None)
+    if REGISTRY_DENIED.search(errors):
         why = f"{name} is private or does not exist"
         if spec.assignment:
             why = (
@@ -316,6 +314,24 @@ def _query_registry(
         fix = f"install {SKOPEO} on this machine or, on {registries.node}, {fix}"
     symptom = f"cannot query {host} ({cause}){_origin(registries)}"
     raise RegistryDownError(symptom, fix) if _DOWN.search(errors) else RegistryError(f"{symptom}; {fix}")
+
+
+def _may_succeed_with_login(done: subprocess.CompletedProcess[bytes]) -> bool:
+    """Return whether skopeo was denied or limited. An account has a larger allowance than an address."""
+    errors = done.stderr.decode(errors="replace")
+    return bool(done.returncode and (REGISTRY_DENIED.search(errors) or REGISTRY_RATE_LIMITED.search(errors)))
+
+
+def _rate_limit_error(
+    host: str, registries: Mapping[str, Registry], *, has_used_login: bool
+) -> RateLimitError:
+    problem, fix, command = f"the rate limit of {host} is exceeded", "add a login or a mirror", None
+    if has_used_login:
+        problem, fix = f"{problem}, also with the mesh's login", "wait or add a mirror"
+    elif not isinstance(registries, RemoteRegistries):
+        command = f"{SKOPEO} login {host}"
+    guide = "see `gitmesh help update-images rate-limits`"
+    return RateLimitError(f"{problem}{_origin(registries)}; {fix} ({guide})", command)
 
 
 def _origin(registries: Mapping[str, Registry]) -> str:

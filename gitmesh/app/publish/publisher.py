@@ -29,11 +29,12 @@ from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
 from gitmesh.fsops import RootDir
 from gitmesh.repo.git.approved_commit import approved_commit, fetch_deployed
+from gitmesh.text.program_errors import compile_phrases
 
 _CONTINUES = "what was pushed is on main, and its deployment continues"
 _ON_BRANCH = "this change is only on the branch {}; to open its pull request, run the command again"
 _PUSH_ATTEMPTS = 5
-_PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
+_PROTECTED = compile_phrases("protected branch(?:es)?", "(?:pull|merge) requests?", "error: GH0(?:06|13)")
 """Matches a push to a protected branch being rejected by GitHub, GitLab, Gitea or Forgejo."""
 _PUSH_LINK = re.compile(r"^remote: +(https?://\S+/(?:pulls?|compare|merge_requests)/\S+)", re.MULTILINE)
 

@@ -29,6 +29,7 @@ from gitmesh.core.model.declaration import registry_of
 from gitmesh.core.model.mesh import image_architecture
 from gitmesh.images.registry import RemoteImage, describe_image
 from gitmesh.text.decoding import decode_utf8
+from gitmesh.text.program_errors import REGISTRY_DENIED, compile_phrases
 from gitmesh.text.safe import safe
 from gitmesh.text.wording import join_with_and
 from gitmesh.trust.secret import Secret
@@ -41,13 +42,7 @@ _STDERR = 2
 _PROBE_SECONDS = 30
 _CONNECT_SECONDS = 5
 _PUSHED_DIGEST = re.compile(r"digest: (sha256:[0-9a-f]{64})")
-_UNTRUSTED = re.compile(r"\bx509: ")
-_DENIED = re.compile(
-    r"\b(unauthorized|(?<!permission )denied): |\b(401 Unauthorized|403 Forbidden)|authentication required"
-    r"|no basic auth credentials|invalid username/password|access denied|resource is denied",
-    re.IGNORECASE,
-)
-"""Matches how podman and Docker report a registry's refusal. Their exit codes do not tell causes apart."""
+_UNTRUSTED = compile_phrases(r"x509: \S+")
 _EMULATORS = Path("/proc/sys/fs/binfmt_misc")
 _QEMU_NAMES = {"amd64": "x86_64", "arm64": "aarch64"}
 
@@ -168,7 +163,7 @@ class BuildEngine(Struct, frozen=True):
                 f"{problem}, because it does not trust the registry's certificate\n"
                 f"if that has a private authority, save it as {authorities}"
             )
-        if _DENIED.search(output):
+        if REGISTRY_DENIED.search(output):
             login = f"{self.name} login {host}"
             return PushDeniedError(f"{problem}, because the registry denied access", login)
         if why := _why_unreachable(host):

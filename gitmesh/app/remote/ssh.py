@@ -17,6 +17,7 @@ from gitmesh.assess.hint import new_address_command
 from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.repo.git.shared_login import early_errors, sharing_options, timeout_options, user_timeout
+from gitmesh.text.program_errors import compile_phrases
 
 _CONNECT_SECONDS, _UNATTENDED_CONNECT_SECONDS = 20, 10
 KEY_ONLY = ("-o", "PasswordAuthentication=no", "-o", "KbdInteractiveAuthentication=no")
@@ -42,6 +43,7 @@ Exit codes cannot tell them apart: sudo fails with 1, and a forced command with 
 """
 _SSH_FAILED, _NOT_FOUND = 255, 127
 """The exit codes for an SSH failure and for a command that the shell cannot find."""
+_SUDO_FAILED = compile_phrases(r"sudo(?:-rs)?:? \S+", "(?:run|found:) sudo", "sudoers file")
 _KEY_REJECTED = "Permission denied ("
 _OTHER_REJECTIONS = re.compile(
     r"Host key verification failed|Received disconnect|Unable to negotiate"
@@ -145,7 +147,7 @@ def check_login(route: Route, code: int, stderr: bytes, stdout: bytes = b"") -> 
     causes = [line for line in lines if not _PROXY_CLOSED.search(line)]
     reason = causes[-1] if causes else f"exit code {code}"
     if code != _SSH_FAILED:
-        if "sudo" in reason:
+        if _SUDO_FAILED.search(reason):
             fix = "log in as root, or add this rule with visudo on the machine: USER ALL=(ALL) NOPASSWD: ALL"
             raise LoginRejectedError(f"{host} is not root and has no passwordless sudo", reason, fix)
         raise LoginRejectedError(f"{host} did not provide a shell", reason, login)

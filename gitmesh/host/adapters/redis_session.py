@@ -89,7 +89,7 @@ class RedisSession:
         text = redact((self._secret,), str(error))
         match error:
             case redis.TimeoutError() | TimeoutError():
-                if "connecting" in text:
+                if "Timeout connecting" in text:
                     return BackendDownError("the server is unreachable")
                 return BackendTimeoutError("the server did not respond in time")
             case redis.ResponseError() if text.startswith("BUSY "):

@@ -27,6 +27,7 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.snapshot_tags import short_id
 from gitmesh.host.backup.restic_process import NO_BUCKET, AbandonedError, ResticOutput, tail_of
 from gitmesh.host.backup.snapshot_ids import SnapshotIndex, start_time
+from gitmesh.text.program_errors import compile_phrases
 from gitmesh.trust.secret import Secret
 
 MEMORY = next(filter(os.path.isdir, ["/dev/shm"]), None)  # noqa: S108 - only passed to tempfile
@@ -62,16 +63,39 @@ class BackupCause(StrEnum):
 
 
 _PATTERNS = {
-    BackupCause.LOCKED: r"is already locked",
-    # Many servers report a full disk only as a general failure.
-    BackupCause.FULL: r"quota|(Save\(|sftp: ).*(no space|storage ?full|\(50[07]\)|internal error|FX_FAILURE)",
-    BackupCause.DISK_FULL: r"no space left",
-    BackupCause.DENIED: r"\(40[13]\)|access ?denied|access key|signature|permission denied|host key verif",
-    BackupCause.UNREACHABLE: r"dial tcp|connect to host|resolve hostname|connection (re|lost)|x509:",
-    BackupCause.MISSING: rf"unable to open config file.*(does not exist|no such file)|{NO_BUCKET}",
-    BackupCause.CORRUPT: r"verification fail|invalid data|contains errors|not (match|exist|found in)",
+    BackupCause.LOCKED: compile_phrases("is already locked"),
+    BackupCause.FULL: compile_phrases(
+        r"quota (?:is |was |has been )?(?:exceeded|reached|limit)",
+        r"(?:exceed\w*|reached|over|insufficient) (?:\w+ ){0,3}quota",
+        r"(?:(?<=: )|code )\w*(?:QuotaExceeded|StorageFull)",
+        "storage cap exceeded",
+        # Many servers report a full disk only as a general failure.
+        r"""(?:Save\(|sftp: ).*(?<=[ ("])(?:no space|storage full|50[07]\)|internal error|SSH_FX_FAILURE)""",
+    ),
+    BackupCause.DISK_FULL: compile_phrases("no space left"),
+    BackupCause.DENIED: compile_phrases(
+        r"(?<= )\(40[13]\)",
+        r"(?:(?<=: )|code )(?:AccessDenied|SignatureDoesNotMatch)",
+        "(?:access|permission) denied",
+        "access key",
+        "(?:request|invalid) signature",
+        "signature (?:validation|mismatch|does not match|is invalid)",
+        "host key verification",
+        "cap exceeded",  # Backblaze's daily limits on downloads and requests
+    ),
+    BackupCause.UNREACHABLE: compile_phrases(
+        "dial tcp", "connect to host", "resolve hostname", "connection (?:refused|reset|lost)", r"x509: \S+"
+    ),
+    BackupCause.MISSING: compile_phrases(
+        "unable to open config file.*(?:does not exist|no such file)", NO_BUCKET
+    ),
+    BackupCause.CORRUPT: compile_phrases(
+        r"verification fail\w+", "invalid data", "contains errors", "not (?:match|exist|found in)"
+    ),
 }
 """restic's messages, most specific first. Version 0.14 exits with 1 for all of them."""
+_FILE_PATH = re.compile(r'(?<![^\s"])/[^:"]*(?=[:"])')
+"""A path in an error. Unlike other names, an application's file names may contain whole phrases."""
 _SUMMARIES = {
     BackupCause.LOCKED: "the repository is locked",
     BackupCause.FULL: "the storage is full or cannot write",
@@ -356,9 +380,11 @@ class Repository(Struct, frozen=True):
     def _explain(self, output: str, summary: str, default: BackupCause) -> BackupError:
         """Return the error that restic's `output` describes, or else `summary` with the cause `default`."""
         lines = re.sub(r"://[^/\s]*@", "://", output).strip().splitlines()
+        location = self.storage.url.rstrip("/").removeprefix("sftp:")
         for cause, pattern in _PATTERNS.items():
-            if line := next((each for each in reversed(lines) if re.search(pattern, each, re.I)), None):
-                return BackupError(f"{_SUMMARIES[cause]}: {line.strip()[:300]}", cause)
+            for line in reversed(lines):
+                if pattern.search(_FILE_PATH.sub("", line.replace(location, "/"))):
+                    return BackupError(f"{_SUMMARIES[cause]}: {line.strip()[:300]}", cause)
         detail = "; ".join(each.strip()[:200] for each in lines[:2]) or "no output"
         return BackupError(f"{summary}: {detail}", default)
 
@@ -420,7 +446,7 @@ def _first_read_error(errors: IO[bytes], started: float) -> str | None:
         if message["message_type"] != "error" or message["during"] == "scan":
             continue
         path, reason = message["item"], message["error"].get("message", "")  # restic 0.14 gives no reason
-        if "no such file" in reason:
+        if reason.endswith("no such file or directory"):
             continue
         with suppress(FileNotFoundError, NotADirectoryError):
             is_recreated = os.lstat(path).st_ctime >= started

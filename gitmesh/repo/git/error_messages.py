@@ -22,6 +22,7 @@ from gitmesh.repo.git.run import (
     is_local,
     without_credentials,
 )
+from gitmesh.text.program_errors import compile_phrases
 
 _BOILERPLATE = (
     "fatal: Could not read from remote repository",
@@ -67,6 +68,7 @@ _MOVED = re.compile(r"returned error: 30[1278]")
 _SSH_USER = re.compile(r"ssh://[^/:@]+@")
 _REWIND_DENIED = "[remote rejected] (non-fast-forward)"
 """The rejection from a server that allows only fast-forwards. It does not indicate a race."""
+_DECLINED = compile_phrases(r"\w+ declined", r"(?:deny|hook) \w+", r"[\w-]+ hook")
 _REF_NAME_CONFLICT = re.compile(r"'[^']*' exists; cannot create '[^']*'")
 """The error for conflicting branch names such as `a` and `a/b`."""
 _LOCK = re.compile(r"Unable to create '([^'\n]{1,300}\.lock)': File exists")
@@ -188,8 +190,7 @@ def push_failure(done: subprocess.CompletedProcess[str], url: str, repo: Path) -
         stale = dict(_LOST_RACE.findall(done.stderr))
     if stale:
         return PushRaceError(stale)
-    signs = ("declined", "hook", "deny", _REWIND_DENIED)
-    if any(sign in reason for reason in reasons.values() for sign in signs):
+    if any(_DECLINED.search(reason) or _REWIND_DENIED in reason for reason in reasons.values()):
         text = without_credentials("\n".join(_remote_lines(done.stderr)))
         return PushDeclinedError(
             text or "; ".join(f"{ref}: {reason}" for ref, reason in sorted(reasons.items()))
@@ -202,7 +203,7 @@ def push_failure(done: subprocess.CompletedProcess[str], url: str, repo: Path) -
 def _is_push_race(reason: str) -> bool:
     if _REWIND_DENIED in reason:
         return False
-    signs = ("stale info", "non-fast-forward", "fetch first", "failed to update ref", "cannot lock ref")
+    signs = ("stale info", "(non-fast-forward)", "fetch first", "failed to update ref", "cannot lock ref")
     return any(sign in reason for sign in (*signs, "incorrect old value", "already exists", "needs force"))
 
 

@@ -71,6 +71,7 @@ from gitmesh.host.adapters.edge.routes import (
 from gitmesh.host.adapters.edge.site import build_route, served_names
 from gitmesh.host.adapters.http_api import request_json
 from gitmesh.host.runtimes.listener_steering import steer_to_next_listeners
+from gitmesh.text.program_errors import compile_phrases
 from gitmesh.trust.secret import Secret
 
 RESPONSE_TIMEOUT_SECONDS = 30.0
@@ -191,9 +192,9 @@ class CaddyEdge:
             config = with_quiet_admin(config)  # never the only reason for a reload
             wanted = edit(config, routes, rewrite=True)
             status, message = self._write_config(backend, with_full_duplex(wanted), etag)
-            if any(setting in message for setting in FULL_DUPLEX):
+            if _lacks_feature(message, *FULL_DUPLEX):
                 status, message = self._write_config(backend, wanted, etag)
-            if STREAM_CLOSE_DELAY in message:
+            if _lacks_feature(message, STREAM_CLOSE_DELAY):
                 older = {owner: without_delay(each) for owner, each in routes.items()}
                 status, message = self._write_config(backend, edit(config, older, rewrite=True), etag)
             if status < 400:
@@ -363,9 +364,15 @@ def _error_message(body: Any) -> str:
     return str(body["error"])[-300:] if isinstance(body, dict) and "error" in body else ""
 
 
+def _lacks_feature(message: str, *names: str) -> bool:
+    """Return whether Caddy's error says that it does not know one of these settings or modules."""
+    phrases = (rf'unknown (?:field "|module: [\w.]*){name}' for name in names)
+    return bool(compile_phrases(*phrases).search(message))
+
+
 def _fix_hint(message: str) -> str:
     """Return a suffix with the fix for a known Caddy error, or ""."""
-    if "proxy_protocol" in message:
+    if _lacks_feature(message, "proxy_protocol"):
         return "; this Caddy is too old to accept visitors from its previous node, so update its image"
     if found := _UNREADABLE_CERTIFICATE.search(message):
         return _removal_hint(found[1])

@@ -31,6 +31,8 @@ STAGING_SUFFIX = "_being_brought_over"
 LOGIN_LIMIT = "connection-limit"
 """The file beside a moved or restored dump that holds its login's limit, or 0. Dumps contain no logins."""
 _DEFAULT_DATA_PATHS = ("/var/lib/postgresql", "/var/lib/mysql")
+_ERROR_LINE = re.compile(r"(?:\S+: +)*(?:Got )?error(?::| \d)", re.IGNORECASE)
+"""The start of a client's error. A statement may contain the same word, in a table's name or a row."""
 
 
 class RestoreError(TransferError):
@@ -325,7 +327,7 @@ def container_process(
 def _extract_error(stderr: str) -> str:
     """Return the error lines of a client's output, without the possibly huge statement before them."""
     lines = stderr.strip().splitlines() or ["the program in the server's container was killed"]
-    first = next((number for number, each in enumerate(lines) if "error" in each[:40].lower()), 0)
+    first = next((number for number, each in enumerate(lines) if _ERROR_LINE.match(each)), 0)
     where = [each for each in lines[first + 6 :] if each.startswith("CONTEXT: ")]
     return "\n  ".join(each[:300] for each in (*lines[first : first + 6], *where[:1]))
 

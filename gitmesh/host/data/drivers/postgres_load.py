@@ -7,7 +7,6 @@ The session therefore signs in as a temporary member of the application's role.
 from __future__ import annotations
 
 import os
-import re
 import uuid
 from collections.abc import Iterable
 from contextlib import suppress
@@ -25,6 +24,7 @@ from gitmesh.host.data.drivers.database import (
     run_sql,
 )
 from gitmesh.host.data.drivers.postgres_dump import PostgresDump
+from gitmesh.text.program_errors import compile_phrases
 
 TRUST_SUFFIX = "_dumps_are_trusted"
 """If an operator creates the role `<identity><suffix>`, the administrator loads that application's dumps."""
@@ -61,8 +61,14 @@ _STANDARD_QUOTING = (
     "DO $$ BEGIN PERFORM set_config('client_encoding', getdatabaseencoding(), false); END $$",
 )
 """A database's owner can change these defaults, which decide where a constant ends."""
-_LACKS_RIGHTS = re.compile(
-    r"permission denied|must be (?:owner|member|able)|superuser|authentication failed|pg_hba|row-level"
+_LACKS_RIGHTS = compile_phrases(
+    "permission denied",
+    "must be (?:owner|member|able)",
+    "(?:be|a|only|by) superusers?",
+    "superuser (?:privileges?|attribute)",
+    "authentication failed",
+    r"pg_hba\.conf (?:entry|rejects)",
+    "row-level security",
 )
 _OLD_CLIENT_WARNING = "this image's psql cannot disable its own commands in a dump; update the server's image"
 
