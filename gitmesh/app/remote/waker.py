@@ -32,7 +32,7 @@ from gitmesh.app.remote.ssh import (
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.controller_job import CONTROLLER_UNITS
 from gitmesh.host.node.enrolment import START_PULL
-from gitmesh.host.node.home import PULL_GATE, REPORT_REQUEST, SERVICE, SWITCHED
+from gitmesh.host.node.home import DOWNLOAD_ATTEMPTS, PULL_GATE, REPORT_REQUEST, SERVICE, SWITCHED
 from gitmesh.repo.git.run import SSH_KEEPALIVE
 from gitmesh.repo.git.shared_login import has_shared_login
 
@@ -40,9 +40,9 @@ START_DEPLOY = f"systemctl start --all '{CONTROLLER_UNITS}'"
 _JOIN_PULL = f'[ "$(systemctl is-active {SERVICE})" != activating ] || systemctl start {SERVICE}'
 START_NEW_PULL = f"{_JOIN_PULL}; {START_PULL}"
 """`START_PULL` joins a running pull, which may have fetched too early. This script lets it end first."""
-_REQUEST_REPORT = f"touch /{REPORT_REQUEST} 2>/dev/null"
+_REQUEST_REPORT = f"rm -f /{DOWNLOAD_ATTEMPTS}/*; touch /{REPORT_REQUEST} 2>/dev/null"
 START_REPORTING_PULL = f"{_REQUEST_REPORT}; {START_NEW_PULL}"
-"""The pull also reports blocked connections, which otherwise wait for the hourly report."""
+"""The pull also retries failed downloads and reports blocked connections, which could take an hour."""
 FOLLOW_PREPARED_PULL = f"if rm /{PULL_GATE} 2>/dev/null; then {_JOIN_PULL}; else {START_REPORTING_PULL}; fi"
 """Waits for the pull of `pull_after_push`, or starts one. Only its report shows whether it ran too early."""
 _GATE_SECONDS = 4

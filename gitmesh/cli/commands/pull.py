@@ -30,7 +30,9 @@ if TYPE_CHECKING:
 @click.command(epilog="Example: gitmesh pull --format json")
 @root_option
 @click.option(
-    "--retry", is_flag=True, help="Retry failed changes and aborted data transfers, and test every consumer."
+    "--retry",
+    is_flag=True,
+    help="Retry failed changes, downloads and data transfers, and test every consumer.",
 )
 @click.option(
     "--take-over",

@@ -17,7 +17,7 @@ from gitmesh.host.apply.history import forget_failures
 from gitmesh.host.data.journal import TRANSFERS
 from gitmesh.host.node.disks import DISK_FULL_ERRNOS
 from gitmesh.host.node.fingerprints import WatchedFiles
-from gitmesh.host.node.home import BACKUPS, HOME, UPGRADE_UNDO, apply_lock
+from gitmesh.host.node.home import BACKUPS, DOWNLOAD_ATTEMPTS, HOME, UPGRADE_UNDO, apply_lock
 from gitmesh.host.node.installation import Installation
 from gitmesh.host.node.isolation import confine_network
 from gitmesh.host.node.programs import ContainerError, has_systemd
@@ -99,6 +99,7 @@ def _pull_locked(
         if retry:
             forget_failures(StateStore(root), now)
             forget_job_failures(root)
+            root.remove_tree(DOWNLOAD_ATTEMPTS)
             for shortcut in (GLANCE_FILE, CHECKED_CONSUMERS, IDLE_RUN, SETTLED_NODES):
                 root.remove(shortcut)
         if take_over:

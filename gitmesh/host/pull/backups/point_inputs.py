@@ -39,7 +39,13 @@ def await_image(node: LocalNode, bundle: OpenedBundle, image: str) -> None:
         try:
             deadline = time.monotonic() + 60
             return fetch_image(
-                node.root, bundle.declaration, bundle.values, image=image, now=node.now, deadline=deadline
+                node.root,
+                bundle.declaration,
+                bundle.values,
+                image=image,
+                now=node.now,
+                deadline=deadline,
+                backs_off=False,  # backups space out their own retries
             )
         except ContainerError as error:
             if error.reason is not Reason.AWAITS_IMAGE:

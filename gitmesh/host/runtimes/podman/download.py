@@ -14,6 +14,12 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.polling import BriefWait
 from gitmesh.host.node.programs import ContainerError, last_line, run, systemctl, unit_state
+from gitmesh.host.runtimes.podman.download_backoff import (
+    forget_attempt,
+    is_backing_off,
+    mark_attempt_failed,
+    record_attempt,
+)
 from gitmesh.host.runtimes.units import PODMAN, description_lines
 
 IMAGE_WAIT_SECONDS = 45
@@ -26,38 +32,55 @@ INHERITED_ENV_SUFFIXES = ("_proxy", "_PROXY", "SSL_CERT_DIR", "SSL_CERT_FILE", "
 """Environment variables that an operator may have set on the pull's service for podman."""
 
 
-def download(root: RootDir, image: str, login: bytes, deadline: float, *, plain_http: bool = False) -> None:
+def download(
+    root: RootDir,
+    image: str,
+    login: bytes,
+    deadline: float,
+    *,
+    plain_http: bool = False,
+    backs_off: bool = True,
+) -> None:
     """Pull `image` in the background and wait until the monotonic `deadline`.
 
-    Raises `ContainerError` if the download failed or is still running.
+    Raises `ContainerError` if the download failed or is still running. If `backs_off`, a recent failure is
+    raised again without a new attempt.
     """
-    name = _download_name(image)
+    name, now = _download_name(image), int(time.monotonic())
     unit, file_prefix = f"{name}.service", f"{_FOLDER}/{name}"
     if unit_state(unit) == "failed":
-        _record_failure(root, unit, file_prefix)
+        _record_failure(root, name)
+    if backs_off and is_backing_off(root, name, login, now) and (failure := _last_failure(root, name)):
+        raise failure
     if unit_state(unit) != "activating":
+        record_attempt(root, name, login, now)
         _start_download(root, unit, file_prefix, image, login, plain_http=plain_http)
         wait = BriefWait(deadline - time.monotonic())
         while unit_state(unit) == "activating" and wait.pause():
             pass
     state = unit_state(unit)
     if state == "failed":
-        _record_failure(root, unit, file_prefix)
+        _record_failure(root, name)
     if state not in ("failed", "activating"):
-        for suffix in ("said", "why"):
-            root.remove(f"{file_prefix}.{suffix}")
-    elif root.exists(f"{file_prefix}.why"):
+        forget_failure(root, image)
+        root.remove(f"{file_prefix}.said")
+    elif failure := _last_failure(root, name):
         # Report the failure until a retry succeeds: an unresponsive registry takes minutes to fail.
-        raise ContainerError(
-            f"podman pull: {root.read(f'{file_prefix}.why').decode()}", Reason.IMAGE_UNAVAILABLE
-        )
+        raise failure
     else:
         raise ContainerError(f"{image.partition('@')[0]} is being fetched by {unit}", Reason.AWAITS_IMAGE)
 
 
 def forget_failure(root: RootDir, image: str) -> None:
-    """Report the next download of `image` as a first attempt, because the last one was expected to fail."""
-    root.remove(f"{_FOLDER}/{_download_name(image)}.why")
+    """Treat the next download of `image` as a first attempt."""
+    name = _download_name(image)
+    forget_attempt(root, name)
+    root.remove(f"{_FOLDER}/{name}.why")
+
+
+def _last_failure(root: RootDir, name: str) -> ContainerError | None:
+    why = root.read_if_there(f"{_FOLDER}/{name}.why")
+    return None if why is None else ContainerError(f"podman pull: {why.decode()}", Reason.IMAGE_UNAVAILABLE)
 
 
 def _download_name(image: str) -> str:
@@ -96,8 +119,10 @@ def inherited_environment() -> list[str]:
     return [f"--setenv={name}" for name in os.environ if name.endswith(INHERITED_ENV_SUFFIXES)]
 
 
-def _record_failure(root: RootDir, unit: str, file_prefix: str) -> None:
+def _record_failure(root: RootDir, name: str) -> None:
     """Save the last error line of a failed download and reset its unit."""
+    file_prefix = f"{_FOLDER}/{name}"
     output = (root.read_if_there(f"{file_prefix}.said") or b"").decode(errors="replace")
     root.write(f"{file_prefix}.why", (last_line(output) or "the download was stopped").encode())
-    systemctl("reset-failed", unit)
+    mark_attempt_failed(root, name)
+    systemctl("reset-failed", f"{name}.service")

@@ -56,7 +56,14 @@ def image_exists(image: str) -> bool:
 
 
 def fetch_image(
-    root: RootDir, declaration: Declaration, values: Values, *, image: str, now: int, deadline: float
+    root: RootDir,
+    declaration: Declaration,
+    values: Values,
+    *,
+    image: str,
+    now: int,
+    deadline: float,
+    backs_off: bool = True,
 ) -> None:
     """Download `image` if it is missing, waiting until the monotonic `deadline`.
 
@@ -82,8 +89,9 @@ def fetch_image(
     failures = []
     for source_host, source in sources.items():
         login = _registry_auth_file(declaration, values, source_host, registry)
+        is_private = source_host in registry.addresses
         try:
-            download(root, source, login, deadline, plain_http=source_host in registry.addresses)
+            download(root, source, login, deadline, plain_http=is_private, backs_off=backs_off)
         except ContainerError as error:
             if error.reason is not Reason.IMAGE_UNAVAILABLE:
                 raise
