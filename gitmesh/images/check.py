@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from gitmesh.core.model.declaration import registry_of
 from gitmesh.core.model.image_check import ImageFinding, ImageVerdict
 from gitmesh.core.model.mesh import Registry
-from gitmesh.images import registry, tags
-from gitmesh.images.update import ImageLine, judge_tag, newer_tags
+from gitmesh.images import registry
+from gitmesh.images.update import ImageLine, TagLister, judge_tag, newer_tags
 
 _MAX_PROBLEM_LENGTH = 300
 
@@ -20,7 +20,8 @@ def find_newer_images(
     lines: Iterable[ImageLine], registries: Mapping[str, Registry], earlier: Iterable[ImageFinding]
 ) -> Iterator[ImageFinding]:
     """Yield a finding for each image that is not current or has a major update. Failures keep `earlier`."""
-    list_tags = cache(partial(registry.tags, registries=registries))
+    lines = list(lines)
+    lister = TagLister(lines)
     digest_of = cache(partial(registry.current_digest, registries=registries))
     previous = {(each.module, each.digest): each for each in earlier}
     rate_limits: dict[str, registry.RateLimitError] = {}
@@ -31,7 +32,7 @@ def find_newer_images(
         try:
             if host in rate_limits:
                 raise rate_limits[host]
-            known = list_tags(line.repository) if tags.parse(line.tag) else []
+            known = lister.tags_for(line, registries)
             routine, latest = newer_tags(line, known)
             standing = judge_tag(line, routine, known)
             finding = ImageFinding(line.module, line.digest, verdict=standing.verdict, newest=standing.newest)

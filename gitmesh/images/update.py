@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.image_check import ImageVerdict
 from gitmesh.core.model.image_overrides import overriding_keys, pin_of
-from gitmesh.core.model.mesh import Assignment, Json, Mesh, Node, image_architecture
+from gitmesh.core.model.mesh import Assignment, Json, Mesh, Node, Registry, image_architecture
 from gitmesh.images import facts_of, registry, tags, unmounted_paths
 from gitmesh.images.registry import RegistryError, RemoteImage, full_image_name
 from gitmesh.repo.load.override import merge_patch
@@ -75,6 +75,12 @@ class ImageLine(Struct, frozen=True, kw_only=True):
     def owner(self) -> str:
         """Return the assignment's ID or the module's name."""
         return self.assignment.id if self.assignment else self.module
+
+    @property
+    def release(self) -> tuple[str, tuple[int, ...] | str]:
+        """Return a key for the images that must be updated together, such as 1.2-web and 1.2-worker."""
+        version = tags.parse(self.tag)
+        return self.owner, version.numbers if version else self.tag
 
     @property
     def major_numbers(self) -> int:
@@ -169,6 +175,41 @@ class ImageUpdate(Struct, frozen=True):
         line = self.line
         name = line.image.partition("@")[0].removesuffix(f":{line.tag}")
         return with_image(blob, line, f"{name}:{self.tag}@{self.digest}")
+
+
+class TagLister:
+    """Lists the tags of some image lines with few queries, because a listing can take minutes. Thread-safe.
+
+    A module's images from one publisher with the same tag and `versions` are released together, so the first
+    one's tags stand for all of them.
+    """
+
+    def __init__(self, lines: Iterable[ImageLine] = (), timeout: int = registry.LISTING_SECONDS) -> None:
+        self._timeout = timeout
+        self._listings: dict[str, Future[list[str]]] = {}
+        self._listed_repositories: dict[tuple[str, str, str, str], str] = {}
+        for line in lines:
+            if line.versions:
+                self._listed_repositories.setdefault(self._family_of(line), line.repository)
+
+    @staticmethod
+    def _family_of(line: ImageLine) -> tuple[str, str, str, str]:
+        return line.owner, line.repository.rpartition("/")[0], line.tag, str(line.versions)
+
+    def tags_for(self, line: ImageLine, registries: Mapping[str, Registry]) -> list[str]:
+        """Return the tags to compare with the line's tag, if that is a version. Raises `RegistryError`."""
+        if tags.parse(line.tag) is None:
+            return []
+        repository, own = (
+            self._listed_repositories.get(self._family_of(line), line.repository),
+            Future[list[str]](),
+        )
+        if (listing := self._listings.setdefault(repository, own)) is own:
+            try:
+                own.set_result(registry.tags(repository, registries, timeout=self._timeout))
+            except BaseException as error:  # `result` raises it in every thread
+                own.set_exception(error)
+        return listing.result()
 
 
 def with_image(blob: bytes, line: ImageLine, image: str) -> bytes:
@@ -273,13 +314,13 @@ def copy_image(line: ImageLine, mesh: Mesh, image: str) -> ImageUpdate:
 
 
 def update_image(
-    line: ImageLine, mesh: Mesh, *, major: bool = False, timeout: int = registry.LISTING_SECONDS
+    line: ImageLine, mesh: Mesh, *, major: bool = False, lister: TagLister | None = None
 ) -> ImageUpdate:
     """Return an update to the newest tag, across major versions if `major`. Raises `RegistryError`.
 
-    Every command that selects a version uses this. `timeout` limits the wait for the list of tags.
+    Every command that selects a version uses this. Lookups with the same `lister` share its lists of tags.
     """
-    known = registry.tags(line.repository, mesh.registries, timeout=timeout) if tags.parse(line.tag) else []
+    known = (lister or TagLister()).tags_for(line, mesh.registries)
     routine, latest = newer_tags(line, known)
     tag = latest if major else routine
     update = _update_to_tag(line, tag, mesh, None if latest == tag else latest)

@@ -11,7 +11,7 @@ from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.catalogue.bundled import origin_of, releases
 from gitmesh.catalogue.bundled_images import bundled_images
-from gitmesh.images.update import ImageLine, ImageUpdate, update_image
+from gitmesh.images.update import ImageLine, ImageUpdate, TagLister, update_image
 
 _LISTING_SECONDS = 20
 """Short, because the bundled tag is an alternative. Some repositories have hundreds of pages of tags."""
@@ -29,24 +29,21 @@ def images_as_bundled(checkout: Checkout, module: str) -> Iterator[ImageLine]:
 def look_up_newest(
     checkout: Checkout, lines: Sequence[ImageLine], on_progress: Callable[[str], None]
 ) -> tuple[ImageLookups, list[str]]:
-    """Return what `image update` would select, and a warning for each module that keeps its images."""
+    """Return what `image update` would select, and a warning for each release that keeps its images."""
     if not lines:
         return ImageLookups(), []
+    lookup = partial(update_image, lister=TagLister(lines, _LISTING_SECONDS))
     try:
-        found = look_up_images(checkout, lines, partial(update_image, timeout=_LISTING_SECONDS), on_progress)
+        found = look_up_images(checkout, lines, lookup, on_progress)
         failure = ""
     except CommandError as error:
         found, failure = ImageLookups(), error.message
     usable, warnings = ImageLookups(), []
-    for module in dict.fromkeys(each.module for each in lines):
-        updates = [each for each in found.updates if each.line.module == module]
-        errors = (str(error) for line, error in found.errors if line.module == module)
+    for release in dict.fromkeys(each.release for each in lines):
+        updates = [each for each in found.updates if each.line.release == release]
+        errors = (str(error) for line, error in found.errors if line.release == release)
         if problem := failure or next(errors, "") or _why_unusable(updates):
-            kept = "digest" if all(each.digest for each in lines if each.module == module) else "version"
-            warnings.append(
-                f"using the shipped {kept} of {module}, which may lack security fixes: {problem}\n"
-                f"to update it later: gitmesh image update {module}"
-            )
+            warnings.append(_describe_fallback([each for each in lines if each.release == release], problem))
         else:
             usable.updates += updates
     for note in dict.fromkeys(_describe_selection(usable.updates)):
@@ -54,8 +51,17 @@ def look_up_newest(
     return usable, warnings
 
 
+def _describe_fallback(lines: Sequence[ImageLine], problem: str) -> str:
+    image = f"{lines[0].repository}:{lines[0].tag}"
+    kept = "digest" if all(each.digest for each in lines) else "version"
+    return (
+        f"using the shipped {kept} of {image}, which may lack security fixes: {problem}\n"
+        f"to update it later: gitmesh image update {lines[0].module}"
+    )
+
+
 def _why_unusable(updates: Sequence[ImageUpdate]) -> str:
-    """Return why one module's updates need an operator's review, or an empty string."""
+    """Return why one release's updates need an operator's review, or an empty string."""
     problems: list[str] = []
     successors: dict[str, str] = {}
     for each in updates:

@@ -51,6 +51,11 @@ class ImageLookups(Struct):
     updates: list[ImageUpdate] = field(default_factory=list)
     errors: list[tuple[ImageLine, RegistryError]] = field(default_factory=list)
 
+    def complete_releases(self) -> ImageLookups:
+        """Return only the updates of the releases in which no lookup failed."""
+        failed = {line.release for line, _ in self.errors}
+        return ImageLookups([each for each in self.updates if each.line.release not in failed])
+
 
 def open_for_images(repo: Path | None) -> Checkout:
     """Open the mesh for editing without reporting schema errors, which unpinned images cause."""

@@ -44,7 +44,7 @@ from gitmesh.core.model.image_check import ImageVerdict
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from gitmesh.images.update import ImageLine, ImageUpdate, complete_image, update_image
+from gitmesh.images.update import ImageLine, ImageUpdate, TagLister, complete_image, update_image
 from gitmesh.report.plans import plan
 from gitmesh.report.refusals import json as as_json
 from gitmesh.report.results.edit_result import edit_result_json
@@ -88,7 +88,7 @@ def outdated(modules: tuple[str, ...], repo: Path | None, form: str) -> None:
     Also names the images that their module holds back from a newer series, and those whose tags cannot be
     compared. Includes the assigned modules of vendored catalogues. Exits with 1 only if a lookup fails.
     """
-    _run_lookups(repo, modules, partial(update_image, major=False), form, writes=False)
+    _run_lookups(repo, modules, form, major=False, writes=False)
 
 
 @image.command(epilog="Example: gitmesh image update postgres --major")
@@ -101,10 +101,10 @@ def update(modules: tuple[str, ...], major: bool, repo: Path | None, form: str) 
     Each image moves to the latest version of the same variant, such as -alpine. Unless you pass --major, it
     keeps its major version and stays within the `versions` that its module supports.
 
-    If a lookup fails, that module is skipped and the exit code is 1. --pr still proposes the other updates,
-    but --sync deploys nothing.
+    If a lookup fails, the module's images of that version are skipped and the exit code is 1. --pr still
+    proposes the other updates, but --sync deploys nothing.
     """
-    _run_lookups(repo, modules, partial(update_image, major=major), form, writes=True)
+    _run_lookups(repo, modules, form, major=major, writes=True)
 
 
 @image.command("set", epilog="Example: gitmesh image set notes 1.4.2")
@@ -163,15 +163,14 @@ def set_tag(
     _report_lookups(before, lines, lookup, form, modules=[module], writes=True, shows_reach=True)
 
 
-def _run_lookups(
-    repo: Path | None, modules: Sequence[str], lookup: Lookup, form: str, *, writes: bool
-) -> None:
+def _run_lookups(repo: Path | None, modules: Sequence[str], form: str, *, major: bool, writes: bool) -> None:
     with report_errors_as(form):
         before = open_for_images(repo)
         lines = select_images(before, modules, writes=writes)
         if writes and not modules and (skipped := sorted({each.module for each in vendored_images(before)})):
             note = f"skipping the images of {first_and_more(skipped)}, which come from a catalogue"
             click.echo(safe(f"{note}; to compare them: gitmesh image outdated"), err=True)
+    lookup = partial(update_image, major=major, lister=TagLister(lines))
     _report_lookups(before, lines, lookup, form, modules=modules, writes=writes, is_update=writes)
 
 
@@ -194,10 +193,11 @@ def _report_lookups(
     with report_errors_as(form):
         with progress_line() as on_progress:
             found = look_up_images(before, lines, lookup, on_progress)
-        changes = updated_definitions(before, found) if writes else {}
+        usable = found.complete_releases() if is_update else found
+        changes = updated_definitions(before, usable) if writes else {}
         if form != "json":
-            _print_lookups(found, modules, writes=writes)
-            is_risky = any(each.risks and each.changes for each in found.updates)
+            _print_lookups(found, modules, writes=writes, is_update=is_update)
+            is_risky = any(each.risks and each.changes for each in usable.updates)
             if (
                 is_update
                 and changes
@@ -254,7 +254,7 @@ def _print_reach(reach: ImageReach) -> None:
         )
 
 
-def _print_lookups(found: ImageLookups, modules: Sequence[str], *, writes: bool) -> None:
+def _print_lookups(found: ImageLookups, modules: Sequence[str], *, writes: bool, is_update: bool) -> None:
     news = [each for each in found.updates if each.changes or each.major or _is_in_doubt(each)]
     for each in news:
         catalogue = each.line.catalogue
@@ -278,6 +278,8 @@ def _print_lookups(found: ImageLookups, modules: Sequence[str], *, writes: bool)
             click.echo(safe(f"warning: {_container_label(each.line)}: {each.warning}"), err=True)
     for line, error in found.errors:
         stays = f"; {line.owner if line.assignment else line.file} was not changed" if writes else ""
+        if is_update:
+            stays = f"; {line.owner} keeps its images of version {line.tag}"
         print_error(CommandError(f"{_container_label(line)}: {error}{stays}", error.command))
     if not news and not found.errors:
         click.echo("no images need to change")
