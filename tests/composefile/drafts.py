@@ -81,16 +81,17 @@ def refusals_for(of: ModuleDraft, **assignment: Any) -> list[str]:
     ]
 
 
+def inspect_any_images(names: Iterable[str], *_: object) -> tuple[dict[str, RemoteImage], dict[str, str]]:
+    """Stand in for `inspect_images` with a registry that has every image."""
+    return {name: AnyImageRegistry().get(name) for name in names}, {}
+
+
 def run_import(folder: Path, *options: str) -> Result:
     """Import `folder` as `app@athens` into `folder/mesh`, which is created from the template if needed."""
-
-    def inspect(names: Iterable[str], *_: object) -> tuple[dict[str, RemoteImage], dict[str, str]]:
-        return {name: AnyImageRegistry().get(name) for name in names}, {}
-
     mesh = folder / "mesh"
     if not mesh.exists():
         shutil.copytree(TEMPLATE, mesh)
-    with patch("gitmesh.app.compose_import.drafting.inspect_images", inspect):
+    with patch("gitmesh.app.compose_import.drafting.inspect_images", inspect_any_images):
         return gitmesh(
             "import", "compose", folder, "--repo", mesh, "--name", "app", "--node", "athens", *options
         )

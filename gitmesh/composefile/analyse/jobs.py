@@ -158,5 +158,5 @@ def referenced_services(analysis: Analysis, service: str) -> list[str]:
     texts = (each.text for each in (*value.under("environment").values(), *command_words(value)))
     hosts = _HOST.findall("\n".join(texts))
     hosts += [each.text for name, each in value.under("environment").items() if "HOST" in name.upper()]
-    named = {analysis.service_by_host[each] for each in hosts if each in analysis.hosts}
+    named = {analysis.hosts[each].service for each in hosts if each in analysis.hosts}
     return sorted(named - {service}, key=analysis.position.__getitem__)

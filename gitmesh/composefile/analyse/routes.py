@@ -21,6 +21,7 @@ from gitmesh.composefile.common.ledger import Ledger
 from gitmesh.composefile.common.previous_import import entry_of, section
 from gitmesh.composefile.common.services import IMAGE_NAME, image_of, is_store
 from gitmesh.composefile.common.value import ComposeValue, blank_unset
+from gitmesh.composefile.read.host_names import HostKind
 from gitmesh.composefile.read.load import Project
 from gitmesh.composefile.secrets.file_variables import FILE_VARIABLES_KEY
 from gitmesh.credentials.words import is_worker
@@ -45,7 +46,8 @@ def find_routes(analysis: Analysis, ledger: Ledger) -> Analysis:
         if name not in working
         for each in _used_services(analysis, name, value)
     }
-    ingress = Ingress(services, http_entry_points(services, stores), analysis.hosts)
+    internal = [host for host, each in analysis.hosts.items() if each.kind is not HostKind.DERIVED_IN_DOMAIN]
+    ingress = Ingress(services, http_entry_points(services, stores), internal)
     found = find_public_services(
         services, stores, used, known=known, project=analysis.project.name, ingress=ingress
     )
@@ -155,5 +157,5 @@ def _used_services(analysis: Analysis, service: str, value: ComposeValue) -> Ite
     yield from value.under("depends_on")
     for setting in value.under("environment").values():
         for host in analysis.hosts_in(setting.text):
-            if analysis.service_by_host[host] != service and f"//{host}:" in setting.text:
-                yield analysis.service_by_host[host]
+            if analysis.hosts[host].service != service and f"//{host}:" in setting.text:
+                yield analysis.hosts[host].service

@@ -1,12 +1,11 @@
-"""The image, container name and host names of a Compose service."""
+"""The image and container name of a Compose service."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from gitmesh.composefile.common.requirement_names import first_free_name
-from gitmesh.composefile.common.substrings import SubstringDict
 from gitmesh.composefile.common.value import ComposeValue, blank_unset
 from gitmesh.credentials.words import WORD_LISTS, to_module_name
 from gitmesh.images.registry import full_image_name
@@ -28,23 +27,6 @@ def short_image(service: ComposeValue) -> str:
 def is_store(service: ComposeValue) -> bool:
     """Return whether a service's image is a data store, which only other services use."""
     return short_image(service) in WORD_LISTS["stores"]
-
-
-def host_names(services: Mapping[str, ComposeValue], names: Mapping[str, str]) -> SubstringDict[str]:
-    """Map every host name that services use for each other to the new container name."""
-    found: SubstringDict[str] = SubstringDict()
-    for service, value in services.items():
-        more = [value.text_at("container_name"), value.text_at("hostname")]
-        for network in value.under("networks").values():
-            more += [each.text for each in network.items_at("aliases")]
-        for host in filter(None, (service, *more)):
-            found.setdefault(host, names[service])
-    for value in services.values():
-        for link in value.under("links"):
-            other, _, alias = link.partition(":")
-            if alias and other in names:
-                found.setdefault(alias, names[other])
-    return found
 
 
 def container_names(services: Iterable[str]) -> dict[str, str]:

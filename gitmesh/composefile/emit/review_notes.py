@@ -22,6 +22,7 @@ from gitmesh.composefile.common.texts import requirements_read
 from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.emit.rewrite import rename_hosts
 from gitmesh.composefile.emit.variables import image_variables
+from gitmesh.composefile.read.host_names import HostKind
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.credentials.words import (
     WORD_LISTS,
@@ -117,6 +118,7 @@ def add_review_notes(builder: ModuleBuilder) -> None:
                 topic=Topic.DOCKER_ONLY,
             )
     _note_lost_hostnames(builder, [*settings, *built_in])
+    _note_shared_hostnames(builder)
     _note_raw_sockets(builder)
     if analysis.project.is_running:
         return
@@ -159,30 +161,46 @@ def _note_lost_hostnames(builder: ModuleBuilder, settings: Sequence[_Setting]) -
     analysis = builder.analysis
     mentions: dict[str, list[_Setting]] = {}
     for setting in settings:
-        for service in {analysis.service_by_host[host] for host in analysis.hosts_in(setting.text)}:
+        for service in {analysis.hosts[host].service for host in analysis.hosts_in(setting.text)}:
             mentions.setdefault(service, []).append(setting)
     for service, name in analysis.names.items():
         kept = dict.fromkeys((name, builder.container_of(service).get("hostname", name)))
         lost = [each for each in analysis.aliases_of(service) if each not in kept]
-        if lost and name in builder.containers and len(builder.containers) > 1:
+        derived = [each for each in lost if analysis.hosts[each].kind is not HostKind.WRITTEN]
+        if lost and name in builder.containers and (derived or len(builder.containers) > 1):
             now, old = (" or ".join(f"`{each}`" for each in names) for names in (kept, lost))
             why = (
                 f"other containers reach this service only as {now}, but an image or a stored setting may "
                 f"still use {old}"
             )
             why += f"; change such references to `{name}` when the mesh takes over"
-            named = rf"(?<![\w./-])(?:\w+://)?{any_of(lost)}(?![\w.-])"
+            named = rf"(?<![\w./-])(?:\w+://|-h|/dev/tcp/)?{any_of(lost)}(?![\w.-])"
             found = [
                 each
                 for each in mentions.get(service, ())
                 if any(host in each.text for host in lost)
                 and re.search(named, each.text)
-                and may_hold_host(each.variable)
+                and (may_hold_host(each.variable) or any(host in each.text for host in derived))
             ]
             builder.ledger.ask(
                 analysis.project.services[service].at,
                 service,
                 why + _review_suffix(found),
+                topic=Topic.LOST_HOSTNAME,
+            )
+
+
+def _note_shared_hostnames(builder: ModuleBuilder) -> None:
+    """Warn about names of several services, which Docker told apart by the client's links or networks."""
+    analysis = builder.analysis
+    for host, meaning in analysis.hosts.items():
+        if meaning.others and (meaning.kind is HostKind.WRITTEN or host in analysis.used_hosts):
+            others = ", ".join(f"`{each}`" for each in meaning.others)
+            why = f"`{host}` names several services, and the import takes it to mean `{meaning.service}`"
+            builder.ledger.ask(
+                analysis.project.services[meaning.service].at,
+                meaning.service,
+                f"{why}; correct the settings that mean {others}",
                 topic=Topic.LOST_HOSTNAME,
             )
 
@@ -206,7 +224,7 @@ def _service_settings(builder: ModuleBuilder, service_name: str) -> Iterator[_Se
             continue  # a database's data files are not settings
         written = (
             text
-            if builder.is_mounted(service_name, path)
+            if builder.is_mounted(service_name, path) or text in builder.verbatim_texts
             else "".join(map(str, rename_hosts(analysis, (text,))))
         )
         lines = enumerate(written.split("\n"), 1)
@@ -238,7 +256,7 @@ def _address_filter(analysis: Analysis) -> Callable[[_Setting], bool]:
     names = any_of(hosts - {"localhost", "127.0.0.1", "0.0.0.0"})  # noqa: S104 - nothing is bound
     old = re.compile(rf"(?:localhost|127\.0\.0\.1):{ports}(?![0-9])|(?<![\w@.-]){names}(?![\w@-]|\.\w)")
     inside = re.compile(
-        rf"(?:\w+://)?(?:\S*@)?(?:{any_of(analysis.hosts.values())}|\$\{{\S+:host\}})(?:[:/]\S*)?"
+        rf"(?:\w+://)?(?:\S*@)?(?:{any_of(analysis.names.values())}|\$\{{\S+:host\}})(?:[:/]\S*)?"
     )
     own = {service: service_words(service, value) for service, value in analysis.project.services.items()}
 

@@ -11,6 +11,7 @@ from gitmesh.composefile.common.ledger import ImportAnswer
 from gitmesh.composefile.common.texts import replace_matches
 from gitmesh.composefile.common.value import UNSET_PATTERN, ComposeLine, ComposeValue, unset_mark
 from gitmesh.composefile.emit.builder import ModuleBuilder
+from gitmesh.composefile.read.host_names import HostKind
 from gitmesh.core.model.reference import Ref, Text
 from gitmesh.credentials.words import (
     SecretOrigin,
@@ -39,27 +40,32 @@ def rewrite_text(builder: ModuleBuilder, text: Text, value: ComposeValue, variab
     if analysis.main_route is not None:
         text = analysis.main_route.rewrite_addresses(variable, text)
     text = replace_matches(text, UNSET_PATTERN, lambda found: _require_unset(builder, found[1], value.at))
-    return builder.secrets.replace_suspects(rename_hosts(analysis, text, variable), value)
+    # A suspected secret would no longer be recognised once a host in it was renamed.
+    return rename_hosts(analysis, builder.secrets.replace_suspects(text, value), variable)
 
 
 def rename_hosts(analysis: Analysis, text: Text, variable: str = "") -> Text:
     """Replace service aliases in `text` with container names."""
     hosts = analysis.hosts_in("\0".join(each for each in text if isinstance(each, str)))
-    renamed = [each for each in hosts if analysis.hosts[each] != each]
+    renamed = [each for each in hosts if analysis.container_for(each) != each]
     if not renamed:
         return text
     if variable and len(text) == 1 and text[0] in analysis.hosts:
+        host = str(text[0])
         # A container often has the same name as its user, its database or its kind.
         is_host = names_host(variable) and may_hold_host(variable)
-        return (analysis.hosts[str(text[0])],) if is_host else text
+        may_be_public = analysis.hosts[host].kind is HostKind.DERIVED_IN_DOMAIN
+        return (analysis.container_for(host),) if is_host and not may_be_public else text
     return replace_matches(text, _host_pattern(renamed), partial(_rename_host, analysis))
 
 
 def _rename_host(analysis: Analysis, found: re.Match[str]) -> Text | None:
-    """Replace a matched alias. Return None for a dotted name without a port, which means the public host."""
-    if "." in found["host"] and not found.string.startswith(":", found.end()):
+    """Replace a matched alias. Return None for a domain name without a port, which means the public host."""
+    host = found["host"]
+    is_domain = "." in host and analysis.hosts[host].kind is not HostKind.DERIVED
+    if is_domain and not found.string.startswith(":", found.end()):
         return None
-    return found["head"], analysis.hosts[found["host"]]
+    return found["head"], analysis.container_for(host)
 
 
 def _require_unset(builder: ModuleBuilder, variable: str, at: ComposeLine) -> Text:

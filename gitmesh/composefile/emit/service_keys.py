@@ -17,6 +17,7 @@ from gitmesh.composefile.common.value import UNSET, UNSET_PATTERN, ComposeValue
 from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.emit.unknown_options import ONE_PER_NODE, is_off
 from gitmesh.composefile.emit.variables import command_without_secrets, needs_shell
+from gitmesh.composefile.read.host_names import HostKind
 from gitmesh.core.model.format_keys import KEY_RELEASES, KeyScope
 from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.mesh import Json
@@ -111,13 +112,16 @@ def put_previous_hostname(analysis: Analysis, service: str, container: Container
     services = analysis.project.services
     others = [services[each] for each in analysis.possible_clients[service]]
     settings = " ".join(each.text for value in others for each in value.under("environment").values())
-    # A dotted name is also public, and would bypass the route.
-    names = [each for each in analysis.aliases_of(service) if _HOSTNAME.fullmatch(each) and "." not in each]
-    known = [each for each in names if each in re.findall(r"[\w.-]+", settings)]
+    aliases = [each for each in analysis.aliases_of(service) if _HOSTNAME.fullmatch(each)]
+    derived = [each for each in aliases if analysis.hosts[each].kind is HostKind.DERIVED]
+    # Any other dotted name is also public, and would bypass the route.
+    names = [each for each in aliases if "." not in each]
+    known = [each for each in names if each in re.findall(r"[\w.-]+", settings)] + derived
     known += names if len(services) > 1 and is_store(services[service]) else ()
     if was := entry_of(analysis.before, "containers", analysis.names[service]):
-        name, old = analysis.names[service], was.get("hostname")
-        known = [old] if old and analysis.hosts.get(old, name) == name else []
+        old = was.get("hostname", "")
+        is_taken = old in analysis.hosts and analysis.hosts[old].service != service
+        known = [old] if old and not is_taken else []
     if known:
         container["hostname"] = known[0]
 

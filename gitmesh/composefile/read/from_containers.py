@@ -52,7 +52,13 @@ def project_from_containers(
         services[service] = long_form(
             _to_compose_value(settings, ComposeLine(container.name, 1)), Path(), problems
         )
-    return Project(name, Path(), services, problems=tuple(problems), is_running=True)
+    networks = {
+        each: _to_compose_value({"name": each}, ComposeLine(container.name, 1))
+        for container, _ in running
+        for each in sorted(container.networks)
+    }
+    sections = {"networks": networks}
+    return Project(name, Path(), services, sections=sections, problems=tuple(problems), is_running=True)
 
 
 def _service_settings(container: RunningContainer, image: Mapping[str, Json]) -> dict[str, Json]:
@@ -61,11 +67,12 @@ def _service_settings(container: RunningContainer, image: Mapping[str, Json]) ->
     folder = config.get("WorkingDir") or "/"
     own = (container.name, container.service_name, config.get("Hostname"))
     aliases = [each for each in container.aliases if each not in own and not _ID.fullmatch(each)]
+    networks = sorted(container.networks) or ["default"]
     return {
         "image": container.image,
         "container_name": container.name,
         "hostname": _hostname(container),
-        "networks": {"default": {"aliases": aliases}} if aliases else None,
+        "networks": {each: {"aliases": aliases} for each in networks},
         "user": container.user if container.user != image.get("User") else None,
         "working_dir": folder if folder != (image.get("WorkingDir") or "/") else None,
         "environment": {

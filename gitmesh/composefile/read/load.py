@@ -160,11 +160,11 @@ def _load_once(
         variables = _read_env_file(
             env_file, variables, []
         )  # Its invalid lines are reported when a service reads it.
-    variables.setdefault("COMPOSE_PROJECT_NAME", _normalise_project_name(folder.resolve().name))
+    project_name = blank_unset(variables.get("COMPOSE_PROJECT_NAME", ""))
+    project_name = project_name or _default_project_name(files, variables)
+    variables["COMPOSE_PROJECT_NAME"] = project_name
     layers = (_load_file(path, folder, variables, problems, (path.resolve(),)) for path in files)
     document = without_resets(reduce(merge_values, layers))
-    name = document.get("name")
-    project_name = _normalise_project_name(name.text) if name else variables["COMPOSE_PROJECT_NAME"]
     named, services = set(profiles), document.under("services").values()
     unknown = sorted(named - {"*"} - {name for service in services for name in service.under("profiles")})
     problems += [
@@ -191,6 +191,19 @@ def _load_once(
         env_files={os.path.relpath(each, folder): each.is_file() for each in sought},
         implied_env_file=env_file,
     )
+
+
+def _default_project_name(files: Sequence[Path], variables: Variables) -> str:
+    """Return the last `name` in `files`, or their folder's name. The files may interpolate the result."""
+    name = _normalise_project_name(files[0].parent.resolve().name)
+    known = {**variables, "COMPOSE_PROJECT_NAME": name}
+    for path in files:
+        # Problems are reported when the whole file is loaded.
+        for document in parse_documents(_read_text(path), str(path), []):
+            heading = document.with_content({"name": document.map["name"]} if "name" in document.map else {})
+            written = blank_unset(interpolate(heading, known, []).text_at("name"))
+            name = _normalise_project_name(written) or name
+    return name
 
 
 def _normalise_project_name(text: str) -> str:

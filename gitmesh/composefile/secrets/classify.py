@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from gitmesh.composefile.common.ledger import Ledger
 from gitmesh.composefile.common.previous_import import section
 from gitmesh.composefile.common.requirement_names import NameAllocator
-from gitmesh.composefile.common.services import container_names, host_names
+from gitmesh.composefile.common.services import container_names
+from gitmesh.composefile.read.host_names import host_names
 from gitmesh.composefile.read.load import Project
 from gitmesh.composefile.secrets.collect import Secrets, collect_secrets, find_suspected_secrets
 from gitmesh.composefile.secrets.database_passwords import (
@@ -38,8 +39,7 @@ def classify_secrets(
         project, empty_passwords = with_required_passwords(project, before)
         superusers = separate_superuser_passwords(project, before, ledger)
     names = container_names(project.services)
-    hosts = host_names(project.services, names)
-    plain = {*hosts, *names.values(), *_plain_values(project)}
+    plain = {*host_names(project), *names.values(), *_plain_values(project)}
     secrets = collect_secrets(project, plain, naming, superusers)
     for secret in secrets.by_value.values():
         # A secret that is in use must not become optional because the files no longer set it.

@@ -10,9 +10,10 @@ from msgspec.structs import replace
 from gitmesh.composefile.common.ledger import Ledger
 from gitmesh.composefile.common.previous_import import EMPTY_PASSWORDS, entry_of
 from gitmesh.composefile.common.requirement_names import requirement_uses
-from gitmesh.composefile.common.services import container_names, host_names, is_store
+from gitmesh.composefile.common.services import is_store
 from gitmesh.composefile.common.value import UNSET, ComposeValue, scalars, unset_mark
 from gitmesh.composefile.common.variable_stems import Stems, stem
+from gitmesh.composefile.read.host_names import host_names
 from gitmesh.composefile.read.load import Project
 from gitmesh.composefile.read.mount_index import index_mounts
 from gitmesh.composefile.read.mounted_texts import mounted_texts
@@ -98,8 +99,7 @@ def _user_of(server: ComposeValue, password: str) -> str:
 
 def _hosts_pattern(project: Project, server: str) -> str:
     """Return a regular expression for any host name of `server`."""
-    names = container_names(project.services)
-    hosts = (host for host, name in host_names(project.services, names).items() if name == names[server])
+    hosts = (host for host, each in host_names(project).items() if each.service == server)
     return rf"(?<![\w.-]){any_of(hosts)}(?![\w.-]|://)"
 
 
