@@ -22,6 +22,7 @@ from gitmesh.core.definition.containers import unpublished_upstreams
 from gitmesh.core.definition.image_changes import image_flaws
 from gitmesh.core.definition.podman_limits import podman_warnings
 from gitmesh.core.definition.provides import provision_warnings
+from gitmesh.core.definition.served_names import unread_name_warnings
 from gitmesh.core.definition.unused import consumed_fields, enforced_field_warnings
 from gitmesh.core.definition.variables import container_parts
 from gitmesh.core.model.container_settings import settings_of
@@ -85,6 +86,7 @@ def lint(
         warnings += enforced_field_warnings(module, consumed)
         warnings += unpublished_upstreams(module)
         warnings += provision_warnings(module, mesh.contracts)
+        warnings += unread_name_warnings(module, mesh.contracts)
         warnings += podman_warnings(module)
         warnings += image_warnings(module)
     refusals = [relocate_refusal(each, mesh.dropped_in) for each in refusals]

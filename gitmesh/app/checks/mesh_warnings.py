@@ -20,6 +20,7 @@ from gitmesh.core.definition.containers import unpublished_upstreams
 from gitmesh.core.definition.image_changes import image_flaws
 from gitmesh.core.definition.podman_limits import podman_warnings
 from gitmesh.core.definition.provides import provision_warnings
+from gitmesh.core.definition.served_names import unread_name_warnings
 from gitmesh.core.definition.unused import consumed_fields, enforced_field_warnings
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, relocate_refusal
@@ -83,6 +84,7 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
         module = mesh.modules[name]
         found += [
             *provision_warnings(module, mesh.contracts),
+            *unread_name_warnings(module, mesh.contracts),
             *enforced_field_warnings(module, consumed),
             *unpublished_upstreams(module),
             *podman_warnings(module),
