@@ -27,6 +27,8 @@ def assign_options(command: Command) -> Command:
     command = click.option(
         "--replicas",
         metavar="NODES",
+        multiple=True,
+        callback=lambda _context, _option, lists: ",".join(lists) if lists else None,
         shell_complete=completers.nodes,
         help="Run more copies on exactly these nodes, as in athens,sparta. Pass '' for none.",
     )(command)

@@ -28,6 +28,7 @@ from gitmesh.app.edits.assign import (
 )
 from gitmesh.app.edits.assignment_draft import set_default_names
 from gitmesh.app.edits.assignment_edits import set_values
+from gitmesh.app.edits.kept_providers import added_pin_notes
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean
 from gitmesh.app.images.architectures import require_images
 from gitmesh.app.images.bundled import (
@@ -117,8 +118,9 @@ class Addition(Struct, frozen=True):
         """Return the chosen node, and HEAD with only this addition applied. Raise if that is refused."""
         node, after = self._draft(node)
         id_ = f"{self.name}@{node}"
-        pins = pin_displaced_consumers(self.head, after, id_)
-        after = after.with_files(pins)
+        pins = pin_displaced_consumers(self.head, after)
+        unpinned, after = after, after.with_files(pins)
+        self.listener.show_notes(added_pin_notes(unpinned.mesh, after.mesh))
         if refusals := after.resolve()[1]:
             raise self._refusal_error(after, id_, refusals)
         if after.mesh.assignments[id_].stopped:
@@ -373,7 +375,7 @@ class Addition(Struct, frozen=True):
         draft, _ = draft_assignment(base, module, node.name, self._with_defaults(base, module, node.name))
         set_default_names(draft, f"{self.name}@{node.name}")
         unprovided = _unprovided(draft.after(), f"{self.name}@{node.name}")
-        pins = pin_displaced_consumers(self.head, draft.after(), f"{self.name}@{node.name}")
+        pins = pin_displaced_consumers(self.head, draft.after())
         refusals = (
             each
             for each in draft.after().with_files(pins).resolve()[1]

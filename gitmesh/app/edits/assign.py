@@ -13,15 +13,16 @@ from msgspec.structs import replace
 from gitmesh.app.edits.assignment_draft import (
     AssignmentDraft,
     draft_edit,
-    pin_current_providers,
     set_connection_limits,
     set_default_names,
 )
 from gitmesh.app.edits.connection_edits import split_entries
 from gitmesh.app.edits.data_notes import earlier_backup_notes
 from gitmesh.app.edits.file_headings import add_assignment_headings
-from gitmesh.app.edits.list_edits import edited_entries, put_list
+from gitmesh.app.edits.kept_providers import added_pin_notes, displaced_consumers, pin_displaced
+from gitmesh.app.edits.list_edits import put_list
 from gitmesh.app.edits.public_notes import public_change_notes
+from gitmesh.app.edits.repeated_settings import combine_settings
 from gitmesh.app.edits.save_edits import MeshEdit, is_of_module
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.workspace.arguments import (
@@ -126,7 +127,23 @@ def assign_module(
     if options.replicas is not None:
         notes += public_change_notes(checkout, draft.after())
         notes += replica_warning_notes(draft.after(), id_)
-    return draft_edit(draft, id_, [*fresh_notes, *notes]), fresh_notes
+    edit = draft_edit(draft, id_, [*fresh_notes, *notes])
+    if module.provides and id_ not in checkout.mesh.assignments:
+        edit = _without_silent_switches(edit, draft.after())
+    return edit, fresh_notes
+
+
+def _without_silent_switches(edit: MeshEdit, after: Checkout) -> MeshEdit:
+    """Pin the deployed services that a new provider would displace. A refusal lets the operator choose."""
+    before = edit.checkout
+    switched = (
+        each
+        for each in displaced_consumers(before, after)
+        if not each.is_refused and each.requirement in before.record.of(each.consumer).providers
+    )
+    pins = pin_displaced(after, switched)
+    notes = added_pin_notes(before.mesh, after.with_files(pins).mesh) if pins else []
+    return replace(edit, changes={**edit.changes, **pins}, notes=[*edit.notes, *notes])
 
 
 def replica_warning_notes(after: Checkout, id_: str) -> list[str]:
@@ -206,12 +223,10 @@ def draft_assignment(
         if is_fixed_secret(module.requires[name]):
             raise UsageError(f"`{name}` is a secret, and secrets move automatically\nomit --moved {name}")
         draft.add("moved", name)
-    for each in options.pins:
-        name, provider = _split_option_pair(each, "--pin", "REQUIREMENT=PROVIDER")
+    for name, provider in _by_requirement(options.pins, "--pin", "REQUIREMENT=PROVIDER").items():
         draft.put(["pins", name], pinnable_provider(checkout.mesh, module, name, provider))
     value_notes = _put_values(draft, module, id_, options.values, typed_values or {})
-    for each in options.places:
-        name, where = _split_option_pair(each, "--place", "REQUIREMENT=PATH|NUMBER")
+    for name, where in _by_requirement(options.places, "--place", "REQUIREMENT=PATH|NUMBER").items():
         draft.put(["place", name], parse_place(module, name, where))
     return draft, [*fresh_notes, *value_notes]
 
@@ -232,7 +247,7 @@ def default_environment(checkout: Checkout, name: str, node: str) -> str:
 def complete_assignment(
     draft: AssignmentDraft, module: Module, id_: str, prompter: AssignPrompter | None
 ) -> list[str]:
-    """Set default public names and limits, prompt for missing input, pin the providers, and return notes.
+    """Set default public names and limits, prompt for missing input, and return notes.
 
     Raises RefusedError if a provider is ambiguous and there is no `prompter`.
     """
@@ -241,7 +256,6 @@ def complete_assignment(
     if prompter:
         _ask_values(draft, module, id_, prompter)
     set_connection_limits(draft, id_)
-    pin_current_providers(draft, id_)
     unstated = (
         "warning: one service can take all of the server's connections until you state their total: "
         f"gitmesh set {id_} {MAX_CONNECTIONS} NUMBER"
@@ -301,11 +315,14 @@ def _with_set_replicas(
     ]
     if not given:
         return options
-    if len(given) > 1 or options.replicas is not None:
-        raise UsageError("`replicas` is given more than once\nlist all nodes in one --replicas")
-    key, _, text = given[0].partition("=")
+    pairs = [_split_option_pair(each, "--set", "KEY=VALUE", may_be_empty=True) for each in given]
+    if options.replicas is not None:
+        pairs.append((REPLICAS.name, options.replicas))
+    draft = AssignmentDraft.of(checkout, module.name, node)
+    for key, text in combine_settings(checkout.mesh, module, pairs).items():
+        put_list(draft, f"{module.name}@{node}", REPLICAS, key, text)
     others = tuple(each for each in options.values if each not in given)
-    nodes = edited_entries(AssignmentDraft.of(checkout, module.name, node), REPLICAS, key, text)
+    nodes = draft.entries(REPLICAS.name) or ()
     return replace(options, values=others, replicas=",".join(nodes))
 
 
@@ -374,6 +391,7 @@ def _put_values(
     """Validate and write values, given as KEY=VALUE `texts` or as `typed` Python values. Return warnings."""
     mesh = draft.checkout.mesh
     pairs = [_split_option_pair(each, "--set", "KEY=VALUE", may_be_empty=True) for each in texts]
+    pairs = list(combine_settings(mesh, module, pairs).items())
     notes = []
     for key, text in pairs:
         if list_key := find_list_key(module, key):
@@ -505,6 +523,15 @@ def _split_option_pair(text: str, option: str, form: str, *, may_be_empty: bool 
     if not (left and equals and (right or may_be_empty)):
         raise UsageError(f"{option} expects {form}")
     return left, right
+
+
+def _by_requirement(texts: Iterable[str], option: str, form: str) -> dict[str, str]:
+    """Return the values of a repeatable option. Raises UsageError if a requirement has different ones."""
+    found: dict[str, str] = {}
+    for name, value in (_split_option_pair(each, option, form) for each in texts):
+        if found.setdefault(name, value) != value:
+            raise UsageError(f"{option} was given different values for `{name}`\nremove all but one")
+    return found
 
 
 def _choose_providers(draft: AssignmentDraft, id_: str, prompter: AssignPrompter | None) -> None:

@@ -12,6 +12,7 @@ from gitmesh.app.edits.assignment_draft import AssignmentDraft, draft_edit, open
 from gitmesh.app.edits.close_previews import close_previews, previews_of
 from gitmesh.app.edits.data_notes import final_point_notes, with_data_notes
 from gitmesh.app.edits.file_headings import add_values_headings
+from gitmesh.app.edits.kept_providers import unaffected_consumer_notes
 from gitmesh.app.edits.list_edits import edited_entries, put_list
 from gitmesh.app.edits.request_edits import rename_in_requests, request_changes
 from gitmesh.app.edits.save_edits import Changes, MeshEdit, edit_errors
@@ -167,7 +168,7 @@ def _provider_change_hint(mesh: Mesh, consumer: str, name: str) -> str:
     if requirement is not None and requirement.seat is not None:
         return f"give the seat `{requirement.seat}` to another assignment"
     if requirement is not None and is_service_contract(mesh, requirement.contract):
-        return f"delete `{name}` from {requirement.at.file}, and its pin"
+        return f"delete `{name}` from {requirement.at.file}, and any pin"
     pin, assignment = f"gitmesh pin {consumer} {name} PROVIDER", mesh.assignments[consumer]
     if assignment.spread is not None:
         return f"{pin}  # or: git rm {assignment.at.file}"
@@ -432,4 +433,6 @@ def choose_default_provider(checkout: Checkout, contract: str, provider: str, la
         raise CommandError("mesh.yaml is missing or invalid", "gitmesh check")
     _check_label(mesh, label)
     key = f"{contract}.{label}" if label else contract
-    return with_data_notes(MeshEdit(checkout, request_changes(checkout, "choose", {(key,): provider})))
+    changes = request_changes(checkout, "choose", {(key,): provider})
+    notes = unaffected_consumer_notes(checkout.with_files(changes), contract, provider, label)
+    return with_data_notes(MeshEdit(checkout, changes, notes=notes))

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 
 from gitmesh.app.edits.assignment_draft import AssignmentDraft
 from gitmesh.app.edits.close_previews import update_purge_requests
+from gitmesh.app.edits.kept_providers import displaced_consumers
 from gitmesh.app.edits.save_edits import MeshEdit
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.images.updates import look_up_images, parse_tag_reference, select_for_tag
@@ -46,8 +47,16 @@ def open_preview(checkout: Checkout, service: str, number: int, tag: str, now: i
     notes = [f"{name} expires at {expires}"]
     if not existing:
         notes += _choose_host_names(draft, template, f"{name}@{node}", number)
+        _share_providers(draft, template, f"{name}@{node}")
     changes = {draft.path: draft.blob, **update_purge_requests(draft.after())}
     return MeshEdit(checkout, changes, [f"{name}@{node}"], notes)
+
+
+def _share_providers(draft: AssignmentDraft, template: Assignment, id_: str) -> None:
+    """Pin a new preview to its template's providers where the rules would select others, or none."""
+    for each in displaced_consumers(draft.checkout, draft.after(), {template.id: id_}):
+        if each.consumer == id_ and each.provider != id_:
+            draft.put(["pins", each.requirement], each.provider)
 
 
 def _choose_host_names(draft: AssignmentDraft, template: Assignment, id_: str, number: int) -> list[str]:

@@ -41,8 +41,7 @@ def assign(module: str, node: str | None, repo: Path | None, form: str, **option
 
     In a terminal, you are prompted for missing values, and for a provider if several can satisfy a
     requirement. Without a terminal, an ambiguous provider is refused (exit code 3) and the possible --pin
-    options are listed. Providers are pinned unless chosen by label, so adding another provider later does not
-    affect this assignment.
+    options are listed. Only a provider that you choose is pinned.
 
     If the mesh lacks the module, the bundled one is copied in, as by `gitmesh add`.
 

@@ -27,8 +27,9 @@ from gitmesh.cli.output.json_errors import report_errors_as
 def choose(contract: str, provider: str, label: str | None, repo: Path | None, form: str) -> None:
     """Set the default provider for a contract.
 
-    Write PROVIDER as NAME[@NODE]. A pin, or a provider on the consumer's own node, takes precedence. A
-    label's choice overrides the mesh-wide choice. Choices are stored in choose.d/.
+    Write PROVIDER as NAME[@NODE]. A pin, or a provider on the consumer's own node, takes precedence, and the
+    command lists such services. A label's choice overrides the mesh-wide choice. Choices are stored in
+    choose.d/.
 
     Changing a database's provider moves its data; see `gitmesh help move-service`. If the contract has
     choices by label, confirm each move with `gitmesh pin`.

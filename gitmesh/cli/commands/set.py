@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
+from collections.abc import Mapping
 from copy import copy
 from itertools import takewhile
 from pathlib import Path
@@ -13,8 +14,9 @@ from typing import Any
 import click
 
 from gitmesh.app.edits.assignment_edits import ineffective_unset_warning, set_values
+from gitmesh.app.edits.repeated_settings import combine_settings
 from gitmesh.app.errors import UsageError
-from gitmesh.app.workspace.arguments import require_assignment, whole_module
+from gitmesh.app.workspace.arguments import require_assignment, require_module, whole_module
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.cli import completers
@@ -22,6 +24,7 @@ from gitmesh.cli.change_options import edit_options
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive, read_secret_input
+from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.wording import closest_match
 from gitmesh.text.safe import safe
 
@@ -158,7 +161,8 @@ def set_value(
 
     KEY is a requirement, such as `workers`, or one of its parameters, such as `web.name`. Unless KEY expects
     a string, VALUE is parsed as YAML, so 4 is a number and true is a boolean. Separate the items of a list
-    with commas. If any value is invalid, none is written. --secret and --unset take one KEY without a value.
+    with commas, or repeat its KEY. If any value is invalid, none is written. --secret and --unset take one
+    KEY without a value.
 
     A route such as `web` also has the parameters sign-in, groups, public-paths, private-paths, allow,
     aliases, redirects, path, strip-path, sticky and certificate. A PostgreSQL or MariaDB requirement has a
@@ -185,7 +189,7 @@ def set_value(
                 "--from-file reads NAME=value lines, and takes no KEY and no --unset",
                 "gitmesh set NAME env.KEY --secret < FILE  # if the whole file is one secret",
             )
-        values = {} if from_file else _parse_values(words, unset=unset, secret=secret)
+        pairs = [] if from_file else _parse_pairs(words, unset=unset, secret=secret)
         checkout, owner = _open_owner(repo, assignment, for_mesh, label, environment)
         if from_file:
             from gitmesh.app.keys.variable_file import VariableScope, load_variable_file
@@ -196,6 +200,7 @@ def set_value(
             scope = VariableScope(owner, label, environment)
             save_loaded_variables(load_variable_file(checkout, scope, *from_file, encrypt_all=secret), form)
             return
+        values = _combine_pairs(checkout, owner, pairs)
         if secret:
             from gitmesh.app.keys.secret_variable import set_secret_variable
             from gitmesh.host.node.memory import protect_process_memory
@@ -275,7 +280,16 @@ def _list_settings(
         click.echo(safe(f"# from {shared[0].file}: {', '.join(each.key for each in shared)}"), err=True)
 
 
-def _parse_values(words: tuple[str, ...], *, unset: bool, secret: bool) -> dict[str, str | None]:
+def _combine_pairs(
+    checkout: Checkout, owner: str, pairs: list[tuple[str, str | None]]
+) -> Mapping[str, str | None]:
+    if not pairs[1:]:
+        return dict(pairs)
+    module = require_module(checkout.mesh, module_of(owner))
+    return combine_settings(checkout.mesh, module, ((key, text or "") for key, text in pairs))
+
+
+def _parse_pairs(words: tuple[str, ...], *, unset: bool, secret: bool) -> list[tuple[str, str | None]]:
     """Parse `KEY=VALUE...`, `KEY VALUE` or a lone KEY. Errors repeat no word, which may be a secret."""
     if words[0].startswith("-"):
         raise UsageError(f"expected KEY, but found an unknown option\n{_FROM_FILE}", "gitmesh set --help")
@@ -283,10 +297,10 @@ def _parse_values(words: tuple[str, ...], *, unset: bool, secret: bool) -> dict[
     if secret and (unset or len(words) > 1 or not starts_with_key):
         raise UsageError("--secret reads the value from a prompt or standard input\nomit VALUE and --unset")
     if (secret or unset) and len(words) == 1:
-        return {words[0]: None}
+        return [(words[0], None)]
     if starts_with_key and len(words) == 2 and not unset:
-        return {words[0]: words[1]}
-    values: dict[str, str | None] = {}
+        return [(words[0], words[1])]
+    pairs: list[tuple[str, str | None]] = []
     for word in words:
         key, equals, value = word.partition("=")
         if unset or not (key and equals):
@@ -295,7 +309,5 @@ def _parse_values(words: tuple[str, ...], *, unset: bool, secret: bool) -> dict[
                 f"put no spaces around `=`, and quote a value that contains spaces\n{_FROM_FILE}",
                 "gitmesh set NAME KEY VALUE",
             )
-        if key in values:
-            raise UsageError("the same KEY was given twice\nto set a list, separate its items with commas")
-        values[key] = value
-    return values
+        pairs.append((key, value))
+    return pairs

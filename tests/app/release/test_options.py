@@ -112,9 +112,9 @@ def test_later_release_lets_two_services_call_each_other(shop):
     shop.release("shop", "--with=service/api", "--yes")
     shop.release("api", "--with=service/shop", "--yes")
     assert not shop.release("api", "--without=web", "--with=service/shop", "--yes")["changed"]
-    assignments = open_mesh(shop.world.mesh).mesh.assignments
-    assert assignments["api@athens"].pins == {"shop": "shop@athens"}
-    assert assignments["shop@athens"].pins["api"] == "api@athens"
+    bindings = open_mesh(shop.world.mesh).resolve()[0].bindings
+    assert bindings["api@athens", "shop"].by == "shop@athens"
+    assert bindings["shop@athens", "api"].by == "api@athens"
 
 
 @pytest.mark.system

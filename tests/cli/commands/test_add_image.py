@@ -177,9 +177,9 @@ def test_one_option_connects_an_application_to_a_private_service_in_each_environ
 
     for name in ("web", "shop"):
         add(mesh, name, "--instance", f"{name}-staging", "--environment", "staging", *ON_ATHENS)
-    assignments = open_mesh(mesh.mesh).mesh.assignments
-    pins = [assignments[f"{each}@athens"].pins["web-service"] for each in ("shop", "shop-staging")]
-    assert pins == ["web@athens", "web-staging@athens"]
+    bindings = open_mesh(mesh.mesh).resolve()[0].bindings
+    called = [bindings[f"{each}@athens", "web-service"].by for each in ("shop", "shop-staging")]
+    assert called == ["web@athens", "web-staging@athens"]
     for mistake, code in ("service/web-staging", 3), ("service/web@athens", 2), ("service", 2):
         add(mesh, SHOP, "--name", "kiosk", "--with", mistake, *ON_ATHENS, code=code)
     assert_unchanged(mesh, "Add shop-staging@athens")

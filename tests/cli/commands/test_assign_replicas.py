@@ -63,7 +63,7 @@ def test_every_list_key_can_be_set_listed_and_shortened(mesh, name, command):
     [
         ("--set", "replicas=athens"),
         ("--set", "replicas=2"),
-        ("--set", "replicas=sparta", "--replicas", "delphi"),
+        ("--set", "replicas=sparta", "--replicas", "nowhere"),
         ("--set", "connects=nothing"),
         ("--set", "outbound=somewhere"),
     ],

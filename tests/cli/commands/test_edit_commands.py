@@ -206,25 +206,6 @@ def test_assign_without_terminal_lists_pin_options(mesh: Path) -> None:
     assert gitmesh("check").exit_code == 0
 
 
-@pytest.mark.rule("B4")
-def test_assign_pins_unambiguous_providers(mesh: Path) -> None:
-    done = gitmesh("assign", "gitea", "sparta", "--set", "web.name=two.example.org")
-    assert done.exit_code == 0, done.output
-    written, _ = read("gitea.yaml", (mesh / "assignments/sparta/gitea.yaml").read_bytes())
-    assert isinstance(written, dict)
-    assert written["pins"] == {"database": "postgres@sparta", "web": "caddy@delphi"}
-
-
-@pytest.mark.rule("B4")
-def test_assign_does_not_pin_mesh_wide_choice(mesh: Path) -> None:
-    gitmesh("choose", "postgres-database", "postgres@delphi")
-    done = gitmesh("assign", "gitea", "athens")
-    assert done.exit_code == 0, done.output
-    written, _ = read(GITEA, (mesh / GITEA).read_bytes())
-    assert isinstance(written, dict)
-    assert written["pins"] == {"web": "caddy@delphi"}
-
-
 def test_assign_grants_what_the_module_needs_and_nothing_else(mesh: Path) -> None:
     module = mesh / "modules/caddy/module.yaml"
     module.write_text(

@@ -29,7 +29,7 @@ requires:
   films: {host: access, allow: read, optional: true}
 """
 ASSIGN = "assign gitea athens"
-BEGIN = f"{ASSIGN} --pin database=postgres@sparta --set web.name=git.example.org"
+BEGIN = f"{ASSIGN} --pin database=postgres@sparta --pin web=caddy@delphi --set web.name=git.example.org"
 EDITS = {
     "database": "pin gitea@athens database postgres@delphi",
     "web": "pin gitea@athens web --unset",
