@@ -212,9 +212,8 @@ def written_settings(document: Mapping[str, Json], container: str) -> ImageSetti
         backing=[each for each in BackingService if _has_backing(document, each)],
         databases=_further_databases(document),
         services=[
-            each.get(SERVICE_ASK, name)
-            for name, each in requires.items()
-            if each.get("module") == HTTP_SERVICE
+            service if name == f"{service}-service" else name
+            for name, service in called_services(document).items()
         ],
         has_route=not requires.get(ROUTE, {}).get("optional"),
         release=_written_commands(next(releases, {})),
@@ -225,17 +224,30 @@ def written_settings(document: Mapping[str, Json], container: str) -> ImageSetti
     return replace(settings, mapped=mapped)
 
 
+def called_services(document: Mapping[str, Json]) -> dict[str, str]:
+    """Return the service that each requirement calls. After a rename, the requirement keeps the old name."""
+    requires = (document.get("requires") or {}).items()
+    return {
+        name: each.get(SERVICE_ASK, name) for name, each in requires if each.get("module") == HTTP_SERVICE
+    }
+
+
 def _further_databases(document: Mapping[str, Json]) -> list[str]:
     requires = document.get("requires") or {}
     return [each["as"] for name, each in requires.items() if name == f"{each.get('as')}-{_DATABASE}"]
 
 
 def with_kept_parts(document: dict[str, Json], written: Mapping[str, Json]) -> dict[str, Json]:
-    """Return `document` with the parts of the `written` module that the `image` commands maintain."""
+    """Return `document` with the parts of the `written` module that `image` and `move` maintain."""
     containers = dict(document["containers"])
     if _REDIS in containers and _REDIS in written["containers"]:
         containers[_REDIS] = written["containers"][_REDIS]
-    return document | _without_empty({"containers": containers, "exceptions": written.get("exceptions")})
+    requires = dict(document.get("requires") or {})
+    for name, service in called_services(written).items():
+        if name in requires and service != name:
+            requires[name] = requires[name] | {SERVICE_ASK: service}
+    kept = {"requires": requires, "containers": containers, "exceptions": written.get("exceptions")}
+    return document | _without_empty(kept)
 
 
 def _has_backing(document: Mapping[str, Json], backing: BackingService) -> bool:

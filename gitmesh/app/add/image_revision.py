@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from gitmesh.app.add.called_services import with_called_services
 from gitmesh.app.add.image_mapping import parse_mappings, written_mappings
 from gitmesh.app.add.image_module import (
+    called_services,
     command_notes,
     hide_credentials,
     key_gate,
@@ -72,6 +73,8 @@ class ExistingModule(Struct, frozen=True, kw_only=True):
             (each.environment for each in self.checkout.assignments_of(self.service)), self.environment
         )
         options = with_called_services(self.checkout.mesh, options, environment, current.services)
+        called = called_services(written).values()
+        options = replace(options, services=[each for each in options.services if each not in called])
         wanted = revise_settings(current, options, seen or RemoteImage(digest=""))
         if seen and (undecided := undecided_volumes(wanted, seen)):
             keep = " ".join(f"--volume {each}" for each in undecided)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from gitmesh.app.checks.check import check_checkout
 from gitmesh.app.checks.edited_tags import edited_tag_warnings
 from gitmesh.app.checks.mesh_warnings import mesh_warnings, replayed_handed_files, reverted_handed_files
+from gitmesh.app.checks.outdated_copies import outdated_copy_warnings
 from gitmesh.app.checks.plaintext_passwords import plaintext_password_warnings
 from gitmesh.app.checks.trust_changes import with_trust_changes
 from gitmesh.app.checks.unread_files import with_unread_files
@@ -146,7 +147,7 @@ def compare_checkouts(
     if kept := _ineffective_handed_files(old, new):
         after = new.with_files(kept).resolve()[0]
     added = [each for each in warnings if (each.subject, each.message) not in known]
-    new_warnings = sort_refusals([*added, *edited_tag_warnings(new)])
+    new_warnings = sort_refusals([*added, *edited_tag_warnings(new), *outdated_copy_warnings(old, new)])
     published, has_rollouts = None, may_have_rollouts(old.mesh) or may_have_rollouts(new.mesh)
     if has_rollouts and old.commit == approved_commit(new.folder, new.mesh.branch):
         from gitmesh.deploy.snapshots import read_fetched  # lazy: only rollouts need the history

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from gitmesh.app.edits.assignment_edits import pin_provider, place_requirement
 from gitmesh.app.edits.data_outcomes import later_restore_command
 from gitmesh.app.edits.lost_data import LogFinder, LostService
-from gitmesh.app.edits.rename_edits import rename_in_files
+from gitmesh.app.edits.rename_edits import move_in_files
 from gitmesh.app.edits.save_edits import MeshEdit
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.checkout import Checkout
@@ -157,7 +157,7 @@ def call_off(checkout: Checkout, moves: Sequence[ReturnedMove]) -> Checkout:
             if checkout.record.of(each.id).places.get(name) != path:
                 after = after.with_files(place_requirement(after, each.id, name, path).changes)
     if names := {each.id: each.source for each in moves if each.source != each.id}:
-        after = after.with_files(MeshEdit(after, rename_in_files(after, names)).final_changes())
+        after = after.with_files(MeshEdit(after, move_in_files(after, names)).final_changes())
     return after
 
 

@@ -8,8 +8,16 @@ from msgspec.structs import replace
 
 from gitmesh.app.edits.close_previews import close_previews, previews_of
 from gitmesh.app.edits.data_notes import lost_node_advice, transfer_notes
+from gitmesh.app.edits.kept_providers import added_pin_notes
 from gitmesh.app.edits.public_notes import public_change_notes
-from gitmesh.app.edits.rename_edits import Changes, assignment_renames, rename_in_files
+from gitmesh.app.edits.rename_edits import (
+    Changes,
+    assignment_renames,
+    move_in_files,
+    rename_in_files,
+    with_kept_providers,
+)
+from gitmesh.app.edits.renamed_settings import rename_in_callers, rename_in_mesh_file
 from gitmesh.app.edits.replica_edits import replace_replicas
 from gitmesh.app.edits.save_edits import MeshEdit, changes_between, edit_errors
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean
@@ -26,6 +34,7 @@ from gitmesh.core.model.mesh import Json, ProviderKind
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.wording import closest_match, first_and_more
 from gitmesh.core.resolve.edge_certificates import certificate_providers
+from gitmesh.core.resolve.registries import registry_hosts
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
 
@@ -88,7 +97,7 @@ def move_assignment(checkout: Checkout, assignment: str, to: str) -> MeshEdit:
         assignment = require_assignment(checkout, assignment).id
     new = to if "@" in to else f"{assignment.partition('@')[0]}@{to}"
     _check_move(checkout, assignment, new)
-    changes = rename_in_files(checkout, {assignment: new})
+    changes = move_in_files(checkout, {assignment: new})
     after = checkout.with_files(changes)
     if _is_swap(after, assignment, new):
         return _swap_lead(checkout, after, assignment, new)
@@ -100,7 +109,9 @@ def move_assignment(checkout: Checkout, assignment: str, to: str) -> MeshEdit:
                 f"{assignment} is stopped, and must run for its data to move",
                 f"gitmesh resume {assignment} --sync",
             )
-    return MeshEdit(checkout, changes, [new], _move_notes(checkout, after, assignment, new))
+    notes = _move_notes(checkout, after, assignment, new)
+    notes += added_pin_notes(checkout.mesh, after.mesh, {assignment: new})
+    return MeshEdit(checkout, changes, [new], notes)
 
 
 def _is_swap(after: Checkout, old: str, new: str) -> bool:
@@ -178,13 +189,35 @@ def rename_module(checkout: Checkout, old: str, new: str) -> MeshEdit:
     changes |= rename_in_files(checkout, names)
     if mesh.modules[new].derived_from is None:
         changes |= _rename_definition_references(checkout.with_files(changes), old, new)
+    changes |= _rename_calls_and_settings(checkout.with_files(changes), old, new)
     if not changes:
         raise UsageError(f"no file refers to a module named `{old}`{did_you_mean(old, list(mesh.modules))}")
+    changes = with_kept_providers(checkout, changes, names)
     notes = ["the module's identities, databases and directories are unchanged"]
+    notes += added_pin_notes(mesh, checkout.with_files(changes).mesh, names)
+    notes += _outside_reference_notes(checkout, old, new)
     if previews := previews_of(checkout, old):  # their names contain the template's
         closing = close_previews(checkout.with_files(changes), previews)
         changes, notes = {**changes, **closing.changes}, [*notes, *closing.notes]
     return MeshEdit(before, changes, list(names.values()), notes)
+
+
+def _rename_calls_and_settings(after: Checkout, old: str, new: str) -> Changes:
+    """Return the changes to callers and mesh.yaml, which may also name a module that only has instances."""
+    if after.services_running(old):
+        return {}
+    settings = rename_in_mesh_file(after.files.get("mesh.yaml", b""), {old: new})
+    return after.differing({**rename_in_callers(after, old, new), "mesh.yaml": settings})
+
+
+def _outside_reference_notes(checkout: Checkout, old: str, new: str) -> Iterator[str]:
+    """Yield notes on the places outside this repository that keep the old name."""
+    mesh = checkout.mesh
+    own_registries = {host for host, each in mesh.registries.items() if each.assignment}
+    if mesh.previews.ci and old in mesh.previews.ci.services:
+        yield f"let the application's CI request previews of {new}, deploy, and run: gitmesh forge setup"
+    if own_registries & registry_hosts(mesh.modules[new]):
+        yield f"if scripts or CI run `gitmesh release {old}`, change that to `gitmesh release {new}`"
 
 
 def _rename_definition_references(checkout: Checkout, old: str, new: str) -> Changes:

@@ -11,10 +11,12 @@ from msgspec.structs import replace
 
 from gitmesh.app.checks.unused_settings import read_spreads
 from gitmesh.app.edits.assignment_draft import AssignmentDraft
+from gitmesh.app.edits.kept_providers import displaced_consumers, pin_displaced
+from gitmesh.app.edits.renamed_settings import rename_in_mesh_file
 from gitmesh.app.edits.replica_edits import put_replicas
 from gitmesh.app.edits.request_edits import rename_in_requests, request_changes
 from gitmesh.app.edits.save_edits import edit_errors
-from gitmesh.app.workspace.arguments import is_pinnable, require_node
+from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import assignment_path, module_of, node_of
@@ -36,12 +38,23 @@ def assignment_renames(checkout: Checkout, renamed: Callable[[str], str]) -> dic
     return {old: new for old, new in names.items() if new != old and (old in mesh or new in mesh)}
 
 
+def move_in_files(checkout: Checkout, names: Mapping[str, str]) -> Changes:
+    """Like `rename_in_files`, and pin the services that the new placement would give another provider."""
+    return with_kept_providers(checkout, rename_in_files(checkout, names), names)
+
+
+def with_kept_providers(checkout: Checkout, changes: Changes, names: Mapping[str, str]) -> Changes:
+    """Return the `changes` of a rename, with the pins without which a service would lose its provider."""
+    after = checkout.with_files(changes)
+    return {**changes, **pin_displaced(after, displaced_consumers(checkout, after, names))}
+
+
 def rename_in_files(
     checkout: Checkout, names: Mapping[str, str], nodes: Mapping[str, str] | None = None
 ) -> Changes:
     """Return the file changes that rename assignments. `names` and `nodes` map old names to new ones.
 
-    Covers their own files, their consumers, spreads, choices and secret requests. Raises CommandError.
+    Covers their own files, their consumers, spreads, mesh.yaml and secret requests. Raises CommandError.
     """
     edited = _RenameEditor(checkout)
     for old, new in names.items():
@@ -52,7 +65,8 @@ def rename_in_files(
     edited.update_replicas(names, nodes or {})
     edited.update_pins(names)
     edited.update_sources(names, nodes or {})
-    edited.update_connections(names, nodes or {})
+    services = _with_service_names(checkout, names)
+    edited.update_connections(names, services, nodes or {})
     for path, spread in read_spreads(checkout).items():
         if nodes and nodes.keys() & spread.get("except", ()):
             excluded = [nodes.get(each, each) for each in spread["except"]]
@@ -63,7 +77,19 @@ def rename_in_files(
     edited.changes |= request_changes(
         checkout, "choose", {(key,): names[by] for key, by in chosen if by in names}
     )
+    settings = edited.changes.get("mesh.yaml") or checkout.files.get("mesh.yaml", b"")
+    if (renamed := rename_in_mesh_file(settings, services)) != settings:
+        edited.changes["mesh.yaml"] = renamed
     return {**edited.changes, **rename_in_requests(checkout, names, nodes or {})}
+
+
+def _with_service_names(checkout: Checkout, names: Mapping[str, str]) -> dict[str, str]:
+    """Return `names`, and the new name of each service that no assignment keeps."""
+    remaining = {module_of(names.get(each, each)) for each in checkout.mesh.assignments}
+    modules = {
+        module_of(old): module_of(new) for old, new in names.items() if module_of(old) not in remaining
+    }
+    return {**names, **modules}
 
 
 def _needs_own_file(checkout: Checkout, old: str, new: str) -> bool:
@@ -132,11 +158,7 @@ class _RenameEditor:
                 self.changes[path] = draft.blob
 
     def update_pins(self, names: Mapping[str, str]) -> None:
-        """Pin consumers to the renamed providers. Unpinned consumers could otherwise get another provider."""
-        bindings = self.checkout.resolve()[0].bindings
-        for (id_, name), binding in sorted(bindings.items(), key=lambda item: item[0]):
-            if binding.by in names and id_ != binding.by and is_pinnable(binding.requirement):
-                self.put(self._path_after_rename(id_, names), ["pins", name], names[binding.by])
+        """Apply the renames to the existing pins."""
         for id_, each in self.checkout.mesh.assignments.items():
             for name, provider in each.pins.items():
                 if provider in names:
@@ -149,15 +171,11 @@ class _RenameEditor:
                 if source.node in nodes:
                     self.put(self._path_after_rename(id_, names), ["from", name, "node"], nodes[source.node])
 
-    def update_connections(self, names: Mapping[str, str], nodes: Mapping[str, str]) -> None:
-        """Apply the renames to the entries of `connects`."""
-        assignments = self.checkout.mesh.assignments
-        remaining = {module_of(names.get(each, each)) for each in assignments}
-        modules = {
-            module_of(old): module_of(new) for old, new in names.items() if module_of(old) not in remaining
-        }
-        services = {**names, **modules}
-        for id_, each in assignments.items():
+    def update_connections(
+        self, names: Mapping[str, str], services: Mapping[str, str], nodes: Mapping[str, str]
+    ) -> None:
+        """Apply the renames to the entries of `connects`. `services` has names as well as IDs."""
+        for id_, each in self.checkout.mesh.assignments.items():
             entries = tuple(_renamed_target(text, services, nodes) for text in each.connects)
             if entries == each.connects:
                 continue

@@ -12,7 +12,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.app.edits.earlier_config import config_paths, plan_between, service_differs, with_earlier_config
-from gitmesh.app.edits.rename_edits import rename_in_files
+from gitmesh.app.edits.rename_edits import move_in_files
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
@@ -446,7 +446,7 @@ def version_at(
 def _as_if_moved(earlier: Checkout, was: Assignment, current: Checkout, service: Assignment) -> Checkout:
     """Return `earlier` with the assignment `was` on the service's node, which may have joined later."""
     node_file = f"nodes/{service.node}.yaml"
-    changes = rename_in_files(earlier, {was.id: service.id})
+    changes = move_in_files(earlier, {was.id: service.id})
     changes[node_file] = current.files.get(node_file)
     return replace(earlier.with_files(changes), commit=earlier.commit)
 

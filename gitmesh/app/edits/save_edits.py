@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.checks.git_hints import stage_command, with_history
 from gitmesh.app.checks.literal_references import literal_reference_warnings
+from gitmesh.app.checks.outdated_copies import outdated_copy_warnings
 from gitmesh.app.checks.plaintext_passwords import AS_HANDED, plaintext_password_warnings, warning_line
 from gitmesh.app.edits.allowances import clear_spent_allowances
 from gitmesh.app.errors import CommandError, ConcurrentEditError
@@ -120,6 +121,10 @@ def save_edit(edit: MeshEdit) -> SavedEdit:
     after = checkout.with_files(effective) if effective else checkout
     notes = [*edit.notes, *_edit_warnings(after, effective)]
     notes += literal_reference_warnings(checkout.mesh, after.mesh)
+    notes += (
+        f"warning: {each.subject}: {each.message}; {_first_answer(each)}"
+        for each in outdated_copy_warnings(checkout, after)
+    )
     after.require_settings()  # an edit that repairs mesh.yaml is allowed
     stop_if_dry_run(checkout, effective, edit.notes)
     write_changes(checkout, effective)
@@ -152,8 +157,11 @@ def _edit_warnings(after: Checkout, changes: Changes) -> Iterator[str]:
         *paused_target_warnings(mesh, after.record, int(time.time())),
     ):
         if each.at.file in changes:
-            answer = ": ".join(filter(None, (each.answers[0].text, each.answers[0].command)))
-            yield f"warning: {each.message}; {answer}"
+            yield f"warning: {each.message}; {_first_answer(each)}"
+
+
+def _first_answer(warning: Refusal) -> str:
+    return ": ".join(filter(None, (warning.answers[0].text, warning.answers[0].command)))
 
 
 def exposed_input_warnings(checkout: Checkout, inputs: Iterable[Path]) -> list[str]:

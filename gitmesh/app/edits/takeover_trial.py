@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gitmesh.app.edits.rename_edits import rename_in_files
+from gitmesh.app.edits.rename_edits import move_in_files
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.refusal import Code
@@ -23,7 +23,7 @@ def can_take_over(checkout: Checkout, old: str, new: str) -> bool:
     names = {id_: f"{each.module}@{new}" for id_, each in assignments.items() if each.node == old}
     names = {id_: to for id_, to in names.items() if to not in assignments and not assignments[id_].spread}
     try:
-        moved = checkout.with_files(rename_in_files(checkout, names))
+        moved = checkout.with_files(move_in_files(checkout, names))
     except CommandError:
         return True  # such a file is an obstacle on every node
     codes = {each.code for each in moved.resolve()[1]} & _DEPEND_ON_NODE

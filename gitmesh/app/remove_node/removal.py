@@ -10,7 +10,7 @@ from gitmesh.app.edits.allowances import clear_spent_allowances
 from gitmesh.app.edits.assignment_draft import open_assignment
 from gitmesh.app.edits.assignment_edits import pin_provider, unassign_module
 from gitmesh.app.edits.lost_data import without_spare_certificates
-from gitmesh.app.edits.rename_edits import rename_in_files
+from gitmesh.app.edits.rename_edits import move_in_files
 from gitmesh.app.edits.replica_edits import replace_replicas, with_copies_on
 from gitmesh.app.edits.request_edits import request_changes
 from gitmesh.app.edits.save_edits import MeshEdit
@@ -243,5 +243,5 @@ def _pin(checkout: Checkout, providers: Mapping[tuple[str, str], str]) -> Checko
 
 
 def move_services(checkout: Checkout, ids: Collection[str], node: str) -> Checkout:
-    changes = rename_in_files(checkout, {id_: f"{module_of(id_)}@{node}" for id_ in ids})
+    changes = move_in_files(checkout, {id_: f"{module_of(id_)}@{node}" for id_ in ids})
     return checkout.with_files(MeshEdit(checkout, changes).final_changes())

@@ -20,6 +20,12 @@ def is_service_contract(mesh: Mesh, contract: str) -> bool:
     return contract == HTTP_SERVICE and contract not in mesh.contract_files
 
 
+def called_name(requirement: Requirement) -> str:
+    """Return the name of the service to call. A reference stays as written, and so names no service."""
+    written = requirement.asks.get(SERVICE_ASK)
+    return "".join(map(str, written)) if written and isinstance(written, tuple) else requirement.name
+
+
 def provision_of(mesh: Mesh, provider: Assignment, contract: str) -> Provision | None:
     """Return how the assignment provides `contract`, or None if it does not."""
     module = mesh.modules[provider.module]

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from gitmesh.core.definition.checker import suggest
-from gitmesh.core.model.http_service import HTTP_SERVICE, SERVICE_ASK, is_service_contract
+from gitmesh.core.model.http_service import HTTP_SERVICE, SERVICE_ASK, called_name, is_service_contract
 from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
 from gitmesh.core.model.preview import preview_name, preview_number
 from gitmesh.core.model.refusal import Code, Fix, Refusal, RelatedPlace
@@ -28,8 +28,7 @@ def choose_service(
         caller, recorded = replace(caller, pins=pins), None
     pin = caller.pins.get(requirement.name)
     lasting = [each for each in map(mesh.assignments.__getitem__, offers) if not each.disposable]
-    written = requirement.asks.get(SERVICE_ASK)  # a reference stays as written, and so names no service
-    wanted = "".join(map(str, written)) if written and isinstance(written, tuple) else requirement.name
+    wanted = called_name(requirement)
     eligible = [each.id for each in _services_named(wanted, caller.environment, lasting)]
     if pin and pin in offers and (caller.disposable or not mesh.assignments[pin].disposable):
         eligible = sorted({*eligible, pin})
@@ -67,6 +66,7 @@ def _unknown_service_refusal(
         related=(RelatedPlace(caller.at, "assigned here"),),
         answers=(
             suggest(name, sorted({each.module for each in services}), "service"),
+            Fix(f"if it was renamed, set `{SERVICE_ASK}: NEW-NAME` in this requirement"),
             Fix(f"or add `{name}`, with `http: PORT` in one of its containers"),
         ),
     )

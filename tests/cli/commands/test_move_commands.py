@@ -72,7 +72,7 @@ def test_consumers_follow_a_provider_that_moves(mesh: Path) -> None:
     (mesh / "mesh.yaml").write_text(FILES["mesh.yaml"] + "choose: {postgres-database: postgres@sparta}\n")
     done = gitmesh("move", "postgres@sparta", "athens")
     assert done.exit_code == 0, done.output
-    assert read(GITEA, (mesh / GITEA).read_bytes())[0]["pins"] == {"database": "postgres@athens"}
+    assert (mesh / GITEA).read_text() == FILES[GITEA]
     assert "postgres-database: postgres@athens" in (mesh / "mesh.yaml").read_text()
     assert read("x", (mesh / "assignments/athens/postgres.yaml").read_bytes())[0] == {
         "holds": ["mesh-store"],

@@ -61,6 +61,7 @@ def backup_warnings(mesh: Mesh) -> Iterator[Refusal]:
     if mesh.backup is None:
         return
     yield from _unusable_exclusions(mesh)
+    yield from _unknown_exclusions(mesh)
     yield from _time_list_warnings(mesh.backup.schedule, _SECTION.child("schedule"))
     applications: set[str] = set()
     for each in mesh.assignments.values():
@@ -133,6 +134,17 @@ def unpaused_replica_warnings(mesh: Mesh, record: Record) -> Iterator[Refusal]:
 def _time_list_warnings(schedule: str, at: At) -> Iterator[Refusal]:
     if message := misread_time_list(schedule):
         yield Refusal(Code.SETTING_UNUSED, at.file, message, at.of_value(), answers=(Fix(TIME_LIST_HINT),))
+
+
+def _unknown_exclusions(mesh: Mesh) -> Iterator[Refusal]:
+    """Yield a warning for each entry whose service is not on that node. The loader checks the other names."""
+    for index, entry in enumerate(mesh.backup.exclude if mesh.backup else ()):
+        owner = entry.partition("/")[0].partition(".")[0]
+        if "@" in owner and owner not in mesh.assignments:
+            at = _SECTION.child("exclude", index)
+            message = f"{owner} is not assigned, so this entry excludes nothing"
+            fix = suggest(owner, sorted(mesh.assignments), "service")
+            yield Refusal(Code.SETTING_UNUSED, at.file, message, at, answers=(fix,))
 
 
 def _unusable_exclusions(mesh: Mesh) -> Iterator[Refusal]:
