@@ -6,7 +6,7 @@ The server has them built in (like RabbitMQ's `guest`) or in its data, so it wou
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from gitmesh.composefile.analyse.analysis import Analysis
 from gitmesh.composefile.common.services import image_of, is_store, short_image
@@ -17,6 +17,7 @@ from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.credentials.words import (
     any_of,
     is_password,
+    last_word,
     may_hold_host,
     names_host,
     names_initial_user,
@@ -77,7 +78,8 @@ def _client_passwords(
 ) -> Iterator[tuple[str, bool]]:
     """Yield the passwords that `client` may send to `server`, with True if a URL or name confirms it.
 
-    For a data store that the client uses, any password except the client's own administrator's may apply.
+    For a data store that the client uses, any password except a person's may apply, unless the client's
+    password for that store is empty.
     """
     service, variables = builder.analysis.project.services[server], client.under("environment")
     hosts = any_of(builder.analysis.hosts_of(server))
@@ -93,10 +95,19 @@ def _client_passwords(
     ours = [name for name, each in variables.items() if names_host(name) and host.fullmatch(each.text)]
     stems = Stems(variables, filter(may_hold_host, ours))
     is_used = bool(stems.ours) or server in client.under("depends_on")
-    for name, value in variables.items():
-        if not is_password(name) or stems.is_for_other_server(name):
-            continue
-        if stems.is_for_server(name) or (is_store(service) and stem(name) & words(short_image(service))):
-            yield value.text, True
-        elif is_store(service) and is_used and not names_initial_user(name):
-            yield value.text, False
+    passwords = [name for name in variables if is_password(name) and not stems.is_for_other_server(name)]
+    product = words(short_image(service)) if is_store(service) else frozenset()
+    own = [name for name in passwords if stems.is_for_server(name) or stem(name) & product]
+    has_no_login = bool(own) and all(variables[name].text.lower() in ("", "null") for name in own)
+    for name in passwords:
+        if name in own:
+            yield variables[name].text, True
+        elif is_store(service) and is_used and not has_no_login and not _is_for_person(name, variables):
+            yield variables[name].text, False
+
+
+def _is_for_person(password: str, variables: Collection[str]) -> bool:
+    """Return whether a password belongs to an administrator, or to an account with a mail address."""
+    accounts = (stem(each) - {"USER"} for each in variables if last_word(each) == "EMAIL")
+    owner = stem(password) - {"USER"}
+    return names_initial_user(password) or (bool(owner) and owner in accounts)

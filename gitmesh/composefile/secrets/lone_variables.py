@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from gitmesh.composefile.secrets.suspected import suspected_secrets
+from gitmesh.composefile.secrets.suspected import SENSITIVE_WORDS, suspected_secrets
 from gitmesh.credentials.embedded import holds_password
 from gitmesh.credentials.words import WORD_LISTS, ends_as_secret, is_secret, last_word, random_words, words
 
@@ -16,8 +16,6 @@ _ORIGINS = re.compile(
 _COMPOUND = re.compile(r"[=;?]|:(?![0-9]+(?:[, ]|$))|^[\w-]+\.[\w.-]+/")
 """A part of a login, a connection string or a URL without its scheme."""
 _FILE_NAME = re.compile(r"[\w ~-]*[./][\w ./~-]*")
-_SENSITIVE = WORD_LISTS["secret"] | WORD_LISTS["codes"] | {"AUTH", "AUTHORIZATION", "HOOK", "PW", "WEBHOOK"}
-"""Words that make a value doubtful, wherever they are in its name."""
 _QUANTITIES = WORD_LISTS["amounts"] | {"LENGTH", "MIN", "MINUTES", "HOURS", "DAYS", "PORT"}
 
 
@@ -39,7 +37,7 @@ def may_be_secret(name: str, value: str) -> bool:
         return True
     if last_word(name) == "FILE":
         return not _FILE_NAME.fullmatch(value)
-    if words(name) & _SENSITIVE:
+    if words(name) & SENSITIVE_WORDS:
         return not (value.isdecimal() and words(name) & _QUANTITIES)
     if "://" in value:
         return not _ORIGINS.fullmatch(value)

@@ -37,6 +37,16 @@ _EXAMPLE_PASSWORD = re.compile(r"(?i)[\w-]*(?:passw(?:or)?d|secret)[_-]?[0-9]+")
 _OPAQUE = re.compile(r"(?=.*[0-9].*[A-Za-z]|.*[A-Z].*[A-Z0-9]).{8,}")
 _NUMBERED = re.compile(r"[^\W\d_]{6,}[0-9]+!?")
 """A long word followed by a number, a common form of password."""
+SENSITIVE_WORDS = (
+    WORD_LISTS["secret"] | WORD_LISTS["codes"] | {"AUTH", "AUTHORIZATION", "HOOK", "PW", "WEBHOOK"}
+)
+"""Words that make a value doubtful, wherever they are in its name."""
+_OPTION = re.compile(
+    r"(?:(?:--|-D|-XX:)(?P<name>[A-Za-z][\w.-]*)(?:(?:=|\s+(?!-))(?P<argument>\S+))?"
+    r"|-[A-Za-z](?:\s+\w{1,3})?|-XX:[+-]\w+|-X(?:m[sxn]|ss)[0-9]+[kmgKMG])(?:\s+|$)"
+)
+"""A named option, or one that cannot hold a password. A single letter does not show what follows it."""
+_IDENTIFIERS = re.compile(r"[a-z]+(?:[-_., ]+[a-z]+)*|[A-Z]+(?:[-_, ]+[A-Z]+)*|[A-Z][a-z]+")
 
 
 def suspected_secrets(name: str, value: str, plain: Collection[str], *, from_env_file: bool) -> Iterator[str]:
@@ -52,6 +62,40 @@ def suspected_secrets(name: str, value: str, plain: Collection[str], *, from_env
     may_be = from_env_file or _PASSWORD.fullmatch(value) or _has_secret_suffix(name, value)
     if is_code or _EXAMPLE_PASSWORD.fullmatch(value) or (may_be and not _is_setting(name, value, plain)):
         yield value
+
+
+def is_likely_setting(name: str, value: str) -> bool:
+    """Return whether nothing but its place in an environment file makes a variable suspected."""
+    return _IDENTIFIERS.fullmatch(value) is not None and not _is_sensitive(name)
+
+
+def _is_sensitive(name: str) -> bool:
+    return bool(words(name) & SENSITIVE_WORDS) or is_secret(name, "x")
+
+
+def _is_harmless_options(value: str, plain: Collection[str]) -> bool:
+    """Return whether `value` consists of command-line options that would each be a setting as a variable."""
+    position = 0
+    while position < len(value):
+        option = _OPTION.match(value, position)
+        if option is None or not _is_harmless_argument(option["name"], option["argument"], plain):
+            return False
+        position = option.end()
+    return True
+
+
+def _is_harmless_argument(name: str | None, argument: str | None, plain: Collection[str]) -> bool:
+    if name is None or argument is None:
+        return True
+    # Unlike a variable, an option for a user often takes `NAME:PASSWORD`.
+    may_be_login = ":" in argument and bool(words(name) & {"USER", "USERNAME", "LOGIN"})
+    is_simple = _IDENTIFIERS.fullmatch(argument) or _SETTING.fullmatch(argument)
+    return (
+        bool(is_simple)
+        and not may_be_login
+        and not _is_sensitive(name)
+        and _is_setting(name, argument, plain)
+    )
 
 
 def _has_secret_suffix(name: str, value: str) -> bool:
@@ -71,6 +115,8 @@ def _has_secret_suffix(name: str, value: str) -> bool:
 def _is_setting(name: str, value: str, plain: Collection[str]) -> bool:
     """Return whether the format or the name's last word shows a non-secret. `USER_CODE` is not a user."""
     if (value.isdecimal() and words(name) & WORD_LISTS["amounts"]) or _SENDER.fullmatch(value):
+        return True
+    if value.startswith("-") and not _is_sensitive(name) and _is_harmless_options(value, plain):
         return True
     is_selector = _SELECTOR.fullmatch(last_word(name)) and not words(name) & WORD_LISTS["secret"]
     if is_selector and _WORDS.fullmatch(value):
