@@ -36,11 +36,13 @@ def draft_module(
     before: Json = None,
     in_use: Collection[str] = (),
     handed: Collection[str] = (),
+    plain: Collection[str] = (),
 ) -> ModuleDraft:
     """Draft the module `name` from `project`, using the contracts and providers of `mesh`.
 
     `image_errors` explains the lookups missing from `images`. Requirements keep their names from the previous
     draft `before`, and new ones avoid the names `in_use`. The secrets in `handed` keep their values.
+    The variables in `plain` are not suspected of being secrets.
     """
     if before is not None:
         project = replace(
@@ -55,7 +57,7 @@ def draft_module(
             service: without_invalid_paths(service, each, ledger) for service, each in active.services.items()
         }
         classified, secrets = classify_secrets(
-            replace(active, services=services), naming, before, handed, ledger
+            replace(active, services=services), naming, before, handed, ledger, plain_variables=plain
         )
         ledger.record_problems(project.problems)
         facts = index_project(classified, mesh, images, image_errors, before)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import fnmatch
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 
 from gitmesh.app.compose_import.result import NothingImportedError
 from gitmesh.app.edits.save_edits import edit_errors
@@ -33,6 +34,7 @@ from gitmesh.composefile.reconcile.merge_edits import (
     ComposeChange,
     initial_files,
     previous_draft,
+    previous_plain_variables,
     reimport_files,
     remaining_edits,
     with_renames,
@@ -69,6 +71,7 @@ def draft_for_mesh(
     checkout: Checkout,
     existing: Mapping[str, bytes],
     *,
+    plain: Collection[str],
     progress: Callable[[str], None],
 ) -> ModuleDraft:
     """Look up the images, draft the module and carry over the previous import.
@@ -85,16 +88,10 @@ def draft_for_mesh(
     current = current if isinstance(current, dict) else None
     in_use = requirements_in_use(current) - unpublished_ports(current)
     handed = supplied_secrets(checkout, module, current)
-    drafted = draft_module(
-        project,
-        module,
-        checkout.mesh,
-        images=images,
-        image_errors=why,
-        before=before,
-        in_use=in_use,
-        handed=handed,
-    )
+    confirmed = previous_plain_variables(existing.get(IMPORT_RECORD, b""))
+    draft = partial(draft_module, project, module, checkout.mesh, images=images, image_errors=why)
+    redraft = partial(draft, before=before, in_use=in_use, handed=handed)
+    drafted = redraft(plain={*confirmed, *plain})
     if drafted.leaked_secret_at:
         note = f"nothing was written because {drafted.leak_message}"
         raise NothingImportedError(note, drafted.ledger, module)
@@ -121,15 +118,20 @@ def draft_for_mesh(
                 each["source"] = "operator"
         _ask_if_renamed(checkout, module, drafted)
         return drafted
+    unconfirmed = drafted if confirmed.issuperset(plain) else redraft(plain=confirmed)
+    released = _released_secrets(unconfirmed, drafted)
     try:
-        drafted = carry_over(drafted, before, current, fully_read=not project.problems)
+        drafted = carry_over(drafted, before, current, fully_read=not project.problems, released=released)
     except RenamedServiceError as twin:
         raise CommandError(f"{twin}; modules/{module} was not changed") from None
     if not project.problems and not _may_have_run(checkout, module):
-        _suggest_fresh_import(
-            checkout, drafted, draft_module(project, module, checkout.mesh, images=images, image_errors=why)
-        )
+        _suggest_fresh_import(checkout, drafted, draft(plain=drafted.plain_variables))
     return drafted
+
+
+def _released_secrets(unconfirmed: ModuleDraft, confirmed: ModuleDraft) -> set[str]:
+    """Return the secrets that only the draft without the newly confirmed settings requires."""
+    return section(unconfirmed.module, "requires").keys() - section(confirmed.module, "requires").keys()
 
 
 def _note_incompatible_images(

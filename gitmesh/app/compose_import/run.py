@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from pathlib import Path
 
 from gitmesh.app.checks.git_hints import gitignore_warnings
+from gitmesh.app.compose_import.arguments import ImportArguments
 from gitmesh.app.compose_import.assignments import (
     assign_to_node,
     compare_with_assignments,
@@ -16,6 +16,8 @@ from gitmesh.app.compose_import.assignments import (
 )
 from gitmesh.app.compose_import.drafting import draft_for_mesh, existing_module_files, module_changes
 from gitmesh.app.compose_import.inputs import input_files, load_project, note_unread_files
+from gitmesh.app.compose_import.naming import choose_module_name
+from gitmesh.app.compose_import.plain_settings import check_variables_exist, offer_plain_settings
 from gitmesh.app.compose_import.result import ImportResult, no_services_error
 from gitmesh.app.edits.save_edits import exposed_input_warnings, write_changes
 from gitmesh.app.errors import CommandError, UsageError
@@ -25,7 +27,6 @@ from gitmesh.app.workspace.shipped import unused_starter_files
 from gitmesh.composefile.common.value import ComposeLine
 from gitmesh.composefile.emit.module_yaml import UnwritableModuleError
 from gitmesh.composefile.reconcile.merge_edits import missing_env_file, why_damaged
-from gitmesh.credentials.words import to_module_name
 from gitmesh.repo.git.path_grammar import IMPORT_RECORD
 
 
@@ -40,27 +41,23 @@ def _report_unwritable_module() -> Iterator[None]:
 @_report_unwritable_module()
 def import_compose(
     checkout: Checkout,
-    files: Sequence[Path],
+    arguments: ImportArguments,
     *,
-    name: str | None = None,
-    node: str | None = None,
-    profiles: Iterable[str] = (),
     dry_run: bool = False,
     confirmed: bool = False,
     progress: Callable[[str], None] = lambda text: None,
 ) -> ImportResult:
-    """Convert Compose `files` into the module `name`, optionally assign it to `node`, and write the files.
+    """Convert Compose files into a module, optionally assign it to a node, and write the files.
 
     Changes to an existing module are written only if `confirmed`. Raises CommandError.
     """
-    checkout = checkout.require_settings()
+    checkout, files, node = checkout.require_settings(), arguments.files, arguments.node
     if node is not None:
         check_node_exists(checkout.mesh, node)
     progress("reading the Compose files")
-    project = load_project(files, profiles)
-    module = to_module_name(name or project.name)
-    if name is not None and name != module:
-        raise UsageError(f"`{name}` is not a valid module name", f"gitmesh import compose … --name {module}")
+    project = load_project(files, arguments.profiles)
+    check_variables_exist(project, arguments.plain)
+    module = choose_module_name(checkout, project, arguments)
     if any(each.instance_of for each in checkout.assignments_of(module)):
         raise UsageError(
             f"`{module}` is already the name of an instance", "gitmesh import compose … --name NAME"
@@ -78,7 +75,9 @@ def import_compose(
         raise CommandError(f"modules/{module}/{why}")
     if why := missing_env_file(project, existing.get(IMPORT_RECORD, b"")):
         raise CommandError(f"{why}; modules/{module} was not changed")
-    draft = draft_for_mesh(project, module, node, checkout, existing, progress=progress)
+    draft = draft_for_mesh(
+        project, module, node, checkout, existing, plain=arguments.plain, progress=progress
+    )
     progress("checking the module")
     note_unread_files(files, project, draft.ledger)
     if not draft.module["containers"] and "jobs" not in draft.module:
@@ -89,6 +88,7 @@ def import_compose(
     drop_answered_questions(
         checkout.with_files(changes) if differences else checkout, module, node, draft.ledger
     )
+    offer_plain_settings(draft, arguments)
     if node is not None:
         changes |= assign_to_node(checkout, module, node, draft, changes)
     after = checkout.with_files(changes)

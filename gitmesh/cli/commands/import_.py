@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from gitmesh.app.compose_import.arguments import ImportArguments
 from gitmesh.app.compose_import.result import NothingImportedError
 from gitmesh.app.compose_import.run import import_compose
 from gitmesh.app.errors import UsageError
@@ -29,15 +30,24 @@ def import_() -> None:
 
 @import_.command(epilog="Example: gitmesh import compose ~/forge/compose.yaml --node athens")
 @click.argument("files", nargs=-1, required=True, type=click.Path(path_type=Path), metavar="FILE…")
-@click.option("--name", help="Module name. Default: the Compose project name.")
+@click.option(
+    "--name", help="Module name. Default: the Compose project name, unless it is generic, like `docker`."
+)
 @click.option("--node", shell_complete=completers.nodes, help="Also assign the module to this node.")
 @click.option(
     "--profile", "profiles", multiple=True, help="Also import the services in this Compose profile."
+)
+@click.option(
+    "--plain",
+    multiple=True,
+    metavar="VARIABLE",
+    help="Keep this variable in plain text if it is only suspected to be a secret. Imports remember this.",
 )
 @edit_options(
     helps={
         "dry_run": "Show the module and the plan, and write nothing.",
         "yes": "Apply changes in the Compose files to an existing module.",
+        "verbose": "List every unchanged variable, and show the plan's steps and defaults.",
     }
 )
 def compose(
@@ -45,8 +55,10 @@ def compose(
     name: str | None,
     node: str | None,
     profiles: tuple[str, ...],
+    plain: tuple[str, ...],
     dry_run: bool,
     yes: bool,
+    verbose: bool,
     repo: Path | None,
     form: str,
 ) -> None:
@@ -55,7 +67,8 @@ def compose(
     Several files are merged in order. If FILE is a directory, its default Compose files are read.
 
     Every setting is listed with its line number in one of three groups: settings that were imported,
-    questions for you, and settings that were left out. The exit code is 1 if anything was left out.
+    questions for you, and settings that were left out. Unchanged variables are only counted.
+    The exit code is 1 if anything was left out.
 
     Recognised secrets are neither written nor shown. All other values are written in plain text, so review
     the module before you commit. --sync and --pr push it immediately, and therefore need --yes.
@@ -74,10 +87,7 @@ def compose(
             with progress_line(command_progress().sample) as progress:
                 result = import_compose(
                     checkout,
-                    files,
-                    name=name,
-                    node=node,
-                    profiles=profiles,
+                    ImportArguments(files=files, name=name, node=node, profiles=profiles, plain=plain),
                     dry_run=dry_run,
                     confirmed=yes,
                     progress=progress,
@@ -88,7 +98,7 @@ def compose(
         if form == "json":
             print_json(result)
         else:
-            print_text(result)
+            print_text(result, verbose=verbose)
             if dry_run:
                 print_plan(plan_change(result.checkout, result.changes))
     if result.needs_confirmation or result.ledger.with_outcome(Disposition.LEFT):

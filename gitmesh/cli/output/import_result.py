@@ -11,6 +11,7 @@ from gitmesh.app.compose_import.result import ImportResult, NothingImportedError
 from gitmesh.app.edits.save_edits import file_actions, next_step
 from gitmesh.app.remote.access import with_route
 from gitmesh.cli.output.commit_hints import print_commit_hint
+from gitmesh.composefile.common.grouping import group_by_key
 from gitmesh.composefile.common.ledger import (
     Disposition,
     ImportAnswer,
@@ -23,15 +24,16 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.report.refusals import json as as_json
 from gitmesh.report.results.edit_result import edit_result_json
 from gitmesh.text.safe import safe
+from gitmesh.text.wording import pluralize
 
 
-def print_text(result: ImportResult) -> None:
+def print_text(result: ImportResult, *, verbose: bool) -> None:
     """Print each Compose setting's outcome, the differences, the written files and the next step."""
     checkout, changes = result.checkout, result.changes
     if result.dry_run:
         module = changes[f"modules/{result.module}/module.yaml"]
         click.echo((module or b"").decode())
-    _print_ledger(result.ledger, result.module, result.node)
+    _print_ledger(result.ledger, result.module, result.node, verbose=verbose)
     for line in (*result.edits, *(f"{each.where}: {each.outcome}" for each in result.differences)):
         click.echo(safe(line))
     verbs = (
@@ -121,15 +123,43 @@ def _plaintext_warnings(result: ImportResult, actions: Iterable[tuple[str, str]]
     return [plaintext_warning(result.module, names), *result.warnings] if names else []
 
 
-def _print_ledger(ledger: Ledger, module: str, node: str | None) -> None:
+def _print_ledger(ledger: Ledger, module: str, node: str | None, *, verbose: bool = False) -> None:
     for outcome in Disposition:
-        entries = _by_urgency(ledger.with_outcome(outcome))
+        entries = _by_urgency(_merge_unset_variables(ledger.with_outcome(outcome)))
         click.echo(f"{outcome.value}: {len(entries) or 'nothing'}")
-        for each in entries:
+        for each in entries if verbose else _summarise_variables(entries):
             about = f"{each.about}: " if each.about else ""
             click.echo(safe(f"  {each.at}  {about}{each.message}"))
             if (command := _full_command(each, module, node)) is not None:
                 click.echo(safe(f"      {command}"))
+
+
+def _summarise_variables(entries: list[LedgerEntry]) -> list[LedgerEntry]:
+    """Replace the entries for each service's unchanged variables with their number."""
+    unchanged = (each for each in entries if each.topic is Topic.UNCHANGED_VARIABLE)
+    by_service = group_by_key((each.about.partition(".environment.")[0], each) for each in unchanged)
+    counts = [
+        replace(
+            own[0],
+            about=f"{service}.environment",
+            message=f"{pluralize(len(own), 'unchanged variable')}, which --verbose lists",
+        )
+        for service, own in by_service.items()
+    ]
+    return [each for each in entries if each.topic is not Topic.UNCHANGED_VARIABLE] + counts
+
+
+def _merge_unset_variables(entries: list[LedgerEntry]) -> list[LedgerEntry]:
+    """Replace the questions about variables that stay unset with one that names them all."""
+    unset = [each for each in entries if each.topic is Topic.UNSET_VARIABLE]
+    names = dict.fromkeys(each.about for each in unset)
+    if not names:
+        return entries
+    merged = replace(unset[0], about=", ".join(names))
+    if len(names) > 1:
+        how = "if your shell set any of them, add those to `.env` and import again with --yes"
+        merged = replace(merged, message=f"no file sets these variables, so they stay unset; {how}")
+    return [*(each for each in entries if each.topic is not Topic.UNSET_VARIABLE), merged]
 
 
 def _by_urgency(entries: list[LedgerEntry]) -> list[LedgerEntry]:

@@ -43,6 +43,9 @@ class Topic(Enum):
     DOCKER_ONLY = auto()
     NEWLY_PUBLIC = auto()
     GENERATED_SECRET = auto()
+    LIKELY_SETTING = auto()
+    UNCHANGED_VARIABLE = auto()
+    UNSET_VARIABLE = auto()
 
 
 class ImportAnswer(Struct, frozen=True):

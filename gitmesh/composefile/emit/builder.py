@@ -35,6 +35,8 @@ class ModuleBuilder:
     """Each service's secret variables that an `env-file` cannot hold, so a shell reads them from files."""
     verbatim_texts: list[str] = field(default_factory=list)
     """The contents of files that are not rewritten. Secrets in them must keep their values."""
+    likely_settings: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    """The variables of each required secret that is probably an ordinary setting."""
 
     def container_of(self, service: str) -> dict[str, Json]:
         """Return the container or job emitted for a service, or {} if there is none."""

@@ -43,6 +43,10 @@ class ModuleDraft(Struct, frozen=True):
     folders: Mapping[str, str] = {}
     env_files: tuple[str, ...] = ()
     empty_passwords: tuple[str, ...] = ()
+    plain_variables: tuple[str, ...] = ()
+    """The variables that the user confirmed to be settings."""
+    likely_settings: Mapping[str, tuple[str, ...]] = {}
+    """The variables of each required secret that is probably a setting too."""
     project: str = ""
     """The project name that Compose uses in container labels."""
 
@@ -112,6 +116,8 @@ def _assemble_draft(builder: ModuleBuilder, name: str) -> ModuleDraft:
         leak_message=describe_leak(builder, leak, module | assignment) if leak else "",
         folders=builder.folders,
         empty_passwords=builder.secrets.empty_passwords,
+        plain_variables=builder.secrets.plain_variables,
+        likely_settings=builder.likely_settings,
         project=analysis.project.name,
         env_files=tuple(name for name, exists in analysis.project.env_files.items() if exists),
     )

@@ -49,9 +49,11 @@ def put_secrets(builder: ModuleBuilder) -> None:
             )
         elif secret.kind is SecretOrigin.HANDED:
             how = ImportAnswer("use" if secret.optional else "hand", secret.name)
-            builder.ledger.ask_for(
-                secret.at, secret.variable, _supplied_message(secret, unshared.get(secret.name)), how
-            )
+            why, topic = _supplied_message(secret, unshared.get(secret.name)), None
+            if variables := builder.secrets.likely_settings(secret):
+                builder.likely_settings[secret.name] = variables
+                why, topic = "this value may be a secret; if it is, supply it", Topic.LIKELY_SETTING
+            builder.ledger.ask_for(secret.at, secret.variable, why, how, topic=topic)
         elif secret.is_unset:
             answers = [ImportAnswer("use", secret.name)] if secret.optional else []
             builder.ledger.ask_for(secret.at, secret.variable, _unset_message(secret), *answers)

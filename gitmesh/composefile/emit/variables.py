@@ -80,8 +80,13 @@ def put_variables(builder: ModuleBuilder, service: str, container: dict[str, Jso
             continue
         if _stays_unset(builder, service, name, setting):
             how = "if your shell set it, add it to `.env` and import again with --yes"
-            builder.ledger.imported(setting.at, about, "unset, as in Compose")
-            builder.ledger.ask(setting.at, name, f"no file sets this variable, so it stays unset; {how}")
+            builder.ledger.imported(setting.at, about, "unset, as in Compose", topic=Topic.UNCHANGED_VARIABLE)
+            builder.ledger.ask(
+                setting.at,
+                name,
+                f"no file sets this variable, so it stays unset; {how}",
+                topic=Topic.UNSET_VARIABLE,
+            )
             continue
         text = _rewrite_variable(builder, service, name, setting)
         try:
@@ -89,10 +94,15 @@ def put_variables(builder: ModuleBuilder, service: str, container: dict[str, Jso
         except UnwritableError as error:
             builder.ledger.left_out(setting.at, about, f"{error} (use `files` in the module)")
             continue
-        if text != join_literals([setting.text]):
+        is_unchanged = text == join_literals([setting.text])
+        if not is_unchanged:
             taken += f"; it {'is new:' if name in more else 'becomes'} {_abridge_value(format_text(text))}"
         builder.ledger.imported(
-            setting.at, about, taken, DraftedAs(reads=requirements_read(format_text(text)))
+            setting.at,
+            about,
+            taken,
+            DraftedAs(reads=requirements_read(format_text(text))),
+            topic=Topic.UNCHANGED_VARIABLE if is_unchanged else None,
         )
         zone = setting.text.removeprefix("Etc/") if name == "TZ" and UNSET not in setting.text else ""
         if zone not in ("", analysis.timezone):

@@ -49,11 +49,19 @@ def unpublished_ports(module: Json) -> set[str]:
     return _routed_ports(module) - published
 
 
-def carry_over(draft: ModuleDraft, before: Json, current: Json, *, fully_read: bool = True) -> ModuleDraft:
+def carry_over(
+    draft: ModuleDraft,
+    before: Json,
+    current: Json,
+    *,
+    fully_read: bool = True,
+    released: Collection[str] = (),
+) -> ModuleDraft:
     """Return `draft` with its lost or redirected services, variables, mounts and requirements restored.
 
     They must be in both the previous draft `before` and the edited module `current`, and are added to the
-    ledger. Unless the files were `fully_read`, other settings are restored too. Raises RenamedServiceError.
+    ledger. Unless the files were `fully_read`, other settings are restored too. The requirements in
+    `released` are not restored, because the user asked to replace them. Raises RenamedServiceError.
     """
     module, ledger = deepcopy(draft.module), Ledger(dict(draft.ledger.entries))
     at = ComposeLine(f"modules/{module['module']}/module.yaml", 1)
@@ -78,7 +86,7 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, fully_read: b
     for name in new.keys() & old.keys() & existing.keys():
         _follow_renamed_variables(new[name][1], old[name][1], existing[name][1], module["requires"])
     followed = requirements_in_use(module) - module["requires"].keys()
-    lost = _carry_requirements(module["requires"], before, current)
+    lost = _carry_requirements(module["requires"], before, current, released)
     lost = {name: is_lost for name, is_lost in lost.items() if name not in followed}
     routes_and_ports = _routes_and_ports(before)
     for name, (heading, service) in old.items():
@@ -102,7 +110,7 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, fully_read: b
             continue
         _reject_renamed_key(name, new[name][1], existing[name][1], draft.module, before)
         for what, is_lost in _carry_service(
-            new[name], service, existing[name][1], module["requires"], routes_and_ports
+            new[name], service, existing[name][1], module["requires"], routes_and_ports.union(released)
         ):
             now = _slots(draft.module[new[name][0]][name]).get(("variable", what), {})
             note_kept(f"{new[name][0]}.{name}.{what}", is_lost=is_lost, values=now.values())
@@ -256,12 +264,14 @@ def mounts_file(module: Json, name: str) -> bool:
     return any(repr(name) in str(service.get("files")) for _, service in _services(module).values())
 
 
-def _carry_requirements(requires: dict[str, Json], before: Json, current: Json) -> dict[str, bool]:
+def _carry_requirements(
+    requires: dict[str, Json], before: Json, current: Json, released: Collection[str]
+) -> dict[str, bool]:
     """Restore old requirements in `requires`. Map each to True if it was missing, False if changed."""
     listed, present = {}, section(current, "requires")
     for name, old in section(before, "requires").items():
         new = requires.get(name)
-        if name not in present or _is_route_or_port(old):
+        if name not in present or name in released or _is_route_or_port(old):
             continue
         if new is not None and _identity(current["requires"][name]) != _identity(old):
             continue  # the user redefined it
@@ -348,7 +358,7 @@ def _carry_service(
     old: dict[str, Json],
     current: dict[str, Json],
     requires: Json,
-    routes_and_ports: set[str],
+    replaceable: set[str],
 ) -> Iterator[tuple[str, bool]]:
     """Restore a service's lost or redirected settings. Yield each name, with True if it was missing."""
     heading, new = drafted
@@ -356,7 +366,7 @@ def _carry_service(
     for slot, previous in _slots(old).items():
         has, bound = slots.get(slot, {}), _bindings(previous)
         is_edited = slot not in existing or _bindings(existing[slot]) != bound
-        data = [each for each in bound if each not in routes_and_ports]
+        data = [each for each in bound if each not in replaceable]
         is_present = bool(has) and (_is_file(has) or not _is_file(previous))
         if is_edited or (
             _is_subsequence(data, _bindings(has)) and (is_present or (slot[0] == "key" and not data))

@@ -28,6 +28,7 @@ _HEAD = (
 Keys = tuple[str, ...]
 _ABSENT = object()
 _ENV_FILES = "env-files"
+_PLAIN = "plain"
 
 
 class ComposeChange(Struct, frozen=True):
@@ -66,6 +67,7 @@ def format_record(draft: ModuleDraft, retained: Mapping[str, str] | None = None)
     folders = {FOLDERS: dict(draft.folders)} if draft.folders else {}
     sources = {_ENV_FILES: list(draft.env_files)} if draft.env_files else {}
     sources |= {EMPTY_PASSWORDS: list(draft.empty_passwords)} if draft.empty_passwords else {}
+    sources |= {_PLAIN: list(draft.plain_variables)} if draft.plain_variables else {}
     return _HEAD + format_document(
         {"project": draft.project, "drafted": draft.module, "beside": files, **folders, **sources}
     )
@@ -120,6 +122,12 @@ def previous_project(blob: bytes) -> str:
     """Return the project name stored in an import record, or an empty string."""
     name = _record_field(blob, "project")
     return name if isinstance(name, str) else ""
+
+
+def previous_plain_variables(blob: bytes) -> set[str]:
+    """Return the variables that an import record lists as confirmed settings."""
+    names = _record_field(blob, _PLAIN)
+    return set(map(str, names)) if isinstance(names, list) else set()
 
 
 def missing_env_file(project: Project, blob: bytes) -> str:

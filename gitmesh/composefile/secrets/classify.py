@@ -23,7 +23,13 @@ from gitmesh.credentials.words import looks_generated
 
 
 def classify_secrets(
-    project: Project, naming: NameAllocator, before: Json, handed: Collection[str], ledger: Ledger
+    project: Project,
+    naming: NameAllocator,
+    before: Json,
+    handed: Collection[str],
+    ledger: Ledger,
+    *,
+    plain_variables: Collection[str],
 ) -> tuple[Project, Secrets]:
     """Return the project with file variables and empty database passwords normalised, and its secrets.
 
@@ -51,7 +57,8 @@ def classify_secrets(
         if was.get("module") == "secret" and "source" not in was
     }
     secrets.now_supplied = handed
-    secrets.suspects = find_suspected_secrets(project, plain)
+    secrets.suspects = find_suspected_secrets(project, plain, plain_variables)
+    secrets.plain_variables = tuple(sorted(plain_variables))
     secrets.empty_passwords = empty_passwords
     return project, secrets
 

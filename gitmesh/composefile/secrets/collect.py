@@ -29,7 +29,7 @@ from gitmesh.composefile.read.mount_kinds import read_small_text
 from gitmesh.composefile.secrets.public_values import public_values
 from gitmesh.composefile.secrets.reused_values import reused_external_secrets
 from gitmesh.composefile.secrets.secret import ComposeSecret, unset_variable
-from gitmesh.composefile.secrets.suspected import suspected_secrets
+from gitmesh.composefile.secrets.suspected import is_likely_setting, suspected_secrets
 from gitmesh.core.model.reference import Text
 from gitmesh.credentials import patterns
 from gitmesh.credentials.embedded import (
@@ -92,8 +92,10 @@ class Secrets:
     used: set[str] = field(default_factory=set)
     in_use: bool = False
     """Whether existing data may depend on the secrets, so that all must keep their values."""
-    suspects: SubstringDict[tuple[str, ComposeLine]] = field(default_factory=SubstringDict)
-    """The values that may be secret, each with its variable and location."""
+    suspects: SubstringDict[dict[str, ComposeLine]] = field(default_factory=SubstringDict)
+    """The values that may be secret, each with its variables and their locations."""
+    plain_variables: tuple[str, ...] = ()
+    """The variables that the user confirmed to be settings, which are therefore not suspected."""
     project_names: str = ""
     """The names of the project, its images and its variables, in lower case."""
     variables: Collection[str] = ()
@@ -110,6 +112,13 @@ class Secrets:
     def is_public(self, value: str) -> bool:
         """Return whether `value` is a public value or a random-looking part of one."""
         return value in self.public or (any(value in each for each in self.public) and has_random_part(value))
+
+    def likely_settings(self, secret: ComposeSecret) -> tuple[str, ...]:
+        """Return all variables that hold `secret` if it is probably an ordinary setting, otherwise ()."""
+        names = tuple(self.suspects.get(secret.value, ()))
+        is_only_suspected = secret.is_suspected and secret.aliases <= {*names} and not secret.why_supplied
+        is_likely = all(is_likely_setting(each, secret.value) for each in names)
+        return names if is_only_suspected and is_likely and not random_words(secret.value) else ()
 
     def mark_supplied(self, secret: ComposeSecret, why: str, *, is_suspected: bool = False) -> None:
         """Make a secret operator-supplied so that it keeps its value.
@@ -286,13 +295,13 @@ class Secrets:
         for word in random_words(" ".join(each for each in text if isinstance(each, str))):
             if any(each in word and not random_words(word.replace(each, "")) for each in self.public):
                 continue
-            self.suspects.setdefault(word, (variable or "token", at))
+            self.suspects.setdefault(word, {variable or "token": at})
             text = replace_matches(text, re.compile(re.escape(word)), self._replace_suspect)
         return text
 
     def _replace_suspect(self, found: re.Match[str]) -> Text:
         if (value := found[0]) not in self.by_value:
-            variable, at = self.suspects[value]
+            variable, at = next(iter(self.suspects[value].items()))
             self.add(variable, value, at, SecretOrigin.HANDED).is_suspected = True
         return self.reference(self.by_value[value])
 
@@ -521,9 +530,9 @@ def _add_secret_files(found: Secrets, project: Project) -> None:
 
 
 def find_suspected_secrets(
-    project: Project, plain: Collection[str]
-) -> SubstringDict[tuple[str, ComposeLine]]:
-    """Return the values that may be secret, each with its variable and location."""
+    project: Project, plain: Collection[str], plain_variables: Collection[str]
+) -> SubstringDict[dict[str, ComposeLine]]:
+    """Return the values that may be secret, each with its variables other than `plain_variables`."""
     services = project.services.values()
     images = (service.map["image"] for service in services if "image" in service.map)
     plain = {*plain, project.name, *(text for image in images for _, text in image.from_env_files)}
@@ -532,9 +541,11 @@ def find_suspected_secrets(
     ]
     configs = project.sections.get("configs", {}).values()
     settings += [("", each.map["content"]) for each in configs if "content" in each.map]
-    found: SubstringDict[tuple[str, ComposeLine]] = SubstringDict()
+    found: SubstringDict[dict[str, ComposeLine]] = SubstringDict()
     for variable, value in settings:
         for name, text in value.from_env_files or ([(variable, value.text)] if variable else []):
+            if name in plain_variables:
+                continue
             for each in suspected_secrets(name, text, plain, from_env_file=bool(value.from_env_files)):
-                found.setdefault(each, (name, value.at))
+                found.setdefault(each, {}).setdefault(name, value.at)
     return found
