@@ -13,6 +13,7 @@ from functools import lru_cache
 from itertools import filterfalse
 from urllib.parse import quote
 
+from gitmesh.core.model.literal_text import label_false_holes, label_false_references
 from gitmesh.credentials import patterns
 from gitmesh.credentials.words import BASIC_LOGIN, URL_CREDENTIAL, is_made_of_words, is_secret, random_words
 
@@ -61,7 +62,9 @@ def looks_secret(name: str, value: str) -> bool:
 def spellings_of(value: str) -> set[str]:
     """Return the forms that a value takes in structured files, commands and URLs."""
     in_json = json.dumps(value, ensure_ascii=False)[1:-1]
-    return {value, in_json, value.replace("'", "'\"'\"'"), value.replace("${", "$${"), quote(value, safe="")}
+    labelled = {value, label_false_holes(value), label_false_references(value)}
+    in_commands = {each.replace("'", "'\"'\"'") for each in labelled}
+    return {*labelled, *in_commands, in_json, quote(value, safe="")}
 
 
 def mask_address(url: str) -> str:

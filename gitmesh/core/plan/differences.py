@@ -16,6 +16,7 @@ from gitmesh.core.model.declaration import AssignmentSpec, ProvisionSpec
 from gitmesh.core.model.edge_peers import EDGE_PEERS
 from gitmesh.core.model.hosted import HOSTED
 from gitmesh.core.model.http_service import HTTP_SERVICE
+from gitmesh.core.model.literal_text import label_false_references
 from gitmesh.core.model.mesh import Assignment, Field, FieldName, Json, Mesh, Module, Node
 from gitmesh.core.model.reference import Ref
 from gitmesh.core.model.refusal import NOWHERE, At
@@ -281,10 +282,10 @@ def _to_json(value: object, without: Collection[str] = ()) -> Json:
 
 
 def _piece_as_written(piece: str | Ref | FieldName) -> str:
-    """Return a piece of a text or derived field. A literal is escaped, so that it imitates no reference."""
+    """Return a piece of a text or derived field. A literal that imitates a reference is labelled."""
     if isinstance(piece, FieldName):
         return f"{{{piece.name}}}"
-    return piece.replace("${", "$${") if isinstance(piece, str) else str(piece)
+    return label_false_references(piece) if isinstance(piece, str) else str(piece)
 
 
 def _without_empty(values: Mapping[str, Json]) -> dict[str, Json]:

@@ -27,6 +27,7 @@ from gitmesh.core.model.declaration import (
     SecretHole,
 )
 from gitmesh.core.model.image_versions import shown_image
+from gitmesh.core.model.literal_text import label_false_holes
 from gitmesh.core.model.mesh import Json
 
 IMAGE_DEFAULT = "image default"
@@ -123,10 +124,10 @@ def format_command(words: tuple[FillableText, ...]) -> str:
 
 
 def _format_fillable(text: FillableText) -> str:
-    """Render holes as `${name}`, escaping literal `${` so that text cannot imitate a hole."""
+    """Render holes as `${name}`, and label literal text that imitates one."""
     pieces = (text,) if isinstance(text, str) else text.pieces
     return "".join(
-        each.replace("${", "$${") if isinstance(each, str) else _format_hole(each) for each in pieces
+        label_false_holes(each) if isinstance(each, str) else _format_hole(each) for each in pieces
     )
 
 
@@ -149,7 +150,7 @@ def _describe_file(file: FileSpec) -> str:
     if file.content is not None:
         copied = base64.b64decode(file.content)
         try:
-            return _with_header(header, copied.decode())
+            return _with_header(header, label_false_holes(copied.decode()))
         except UnicodeDecodeError:
             return f"{header}, {len(copied):,} bytes, sha256:{sha256(copied).hexdigest()}"
     if file.format == "text":
