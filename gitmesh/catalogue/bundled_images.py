@@ -9,7 +9,9 @@ from msgspec.structs import replace
 
 from gitmesh import __version__
 from gitmesh.catalogue.bundled import definitions, module_path, origin_of, release_files, releases
+from gitmesh.core.model.database_images import database_from_image
 from gitmesh.core.model.format_versions import V0_4, can_read
+from gitmesh.images import tags
 from gitmesh.images.update import ImageLine, image_lines
 from gitmesh.repo.yaml.document import read
 
@@ -18,6 +20,29 @@ def bundled_images(module: str, release: str = __version__) -> list[ImageLine]:
     """Return the images of a release's module of that name, if it has one."""
     main = module_path(module)
     return list(image_lines(main, read(main, release_files(release).get(main, b""))[0]))
+
+
+def offered_image(line: ImageLine, tag: str) -> ImageLine | None:
+    """Return what this release's `line` offers to a copy that has `tag`.
+
+    If the data does not follow a new series automatically, only the operator may leave the series of `tag`.
+    The offer is then the last image that any release shipped in that series, or None.
+    """
+    version = tags.parse(tag)
+    if version is None or _upgrades_data_itself(line):
+        return line
+    series = ".".join(map(str, version.numbers[: line.major_numbers]))
+    if tags.in_series(line.tag, series):
+        return line
+    shipped = (each for release in reversed(releases()) for each in bundled_images(line.module, release))
+    alike = (each for each in shipped if each.repository == line.repository)
+    return next((each for each in alike if tags.in_series(each.tag, series)), None)
+
+
+def _upgrades_data_itself(line: ImageLine) -> bool:
+    if not line.upgrade:
+        return database_from_image(line.image) is None
+    return not any(each in ("manual", "confirmed") for each in line.upgrade.values())
 
 
 def with_maintained_series(line: ImageLine) -> ImageLine:

@@ -18,6 +18,7 @@ from gitmesh.catalogue.bundled import (
     unstamped,
     without_newer_keys,
 )
+from gitmesh.catalogue.bundled_images import offered_image
 from gitmesh.core.model.format_versions import release_numbers
 from gitmesh.images import tags
 from gitmesh.images.update import ImageLine, image_lines, with_image
@@ -80,7 +81,8 @@ def _agree_on_images(main: str, sides: list[bytes]) -> list[bytes]:
         old, ours = (_counterpart(new, each) for each in lines[:2])
         if ours is None:
             continue
-        image = new.image if old and _should_replace(old, ours, new) else ours.image
+        offered = offered_image(new, ours.tag)
+        image = offered.image if old and offered and _should_replace(old, ours, offered) else ours.image
         siblings = {each.keys for each in lines[2]} - {new.keys}
         sides = [
             with_image(blob, line, image) if line and line.keys not in siblings else blob
@@ -100,9 +102,16 @@ def _software(line: ImageLine) -> tuple[object, ...]:
     return line.repository, version.variant if version else line.tag
 
 
+def _has_own_end(old: ImageLine, ours: ImageLine) -> bool:
+    """Return whether the operator has changed where `versions` ends, such as to stay in a series."""
+    return bool(old.versions and ours.versions and old.versions.last != ours.versions.last)
+
+
 def _should_replace(old: ImageLine, ours: ImageLine, new: ImageLine) -> bool:
     """Return whether `new` replaces our image. A newer, held-back or different local image is kept."""
     if ours.image.startswith(f"{new.image}@"):
+        return False
+    if ours.versions and ours.versions.ends_before(new.tag) and _has_own_end(old, ours):
         return False
     is_unedited = old.image in (ours.image, ours.image.partition("@")[0])
     was, has, offered = (tags.parse(each.tag) for each in (old, ours, new))

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from gitmesh import __version__
 from gitmesh.catalogue.bundled import DEFINITIONS_NEED, module_path, named_release, origin_of, releases
-from gitmesh.catalogue.bundled_images import bundled_images, with_bundled_range
+from gitmesh.catalogue.bundled_images import bundled_images, offered_image, with_bundled_range
 from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.image_overrides import pin_of
 from gitmesh.core.model.image_versions import repository, tag_of
@@ -50,6 +50,10 @@ class _ModuleImages(Struct, frozen=True):
 
     def shipped_like(self, line: ImageLine, release: str | None) -> list[ImageLine]:
         return [each for each in self.shipped.get(release or "", ()) if each.repository == line.repository]
+
+    def offered_for(self, line: ImageLine, tag: str) -> list[ImageLine]:
+        """Return this release's images like `line`, in the series to which the data of `tag` is bound."""
+        return [offered_image(each, tag) or each for each in self.shipped_like(line, __version__)]
 
 
 def _read_module(files: Mapping[str, bytes], name: str) -> _ModuleImages:
@@ -97,7 +101,7 @@ def _describe_problem(module: _ModuleImages, line: ImageLine, tag: str) -> str:
     """Return why `tag` should be replaced, or an empty string."""
     if line.versions and line.versions.starts_after(tag):
         return f"is below the versions that the {line.module} module supports ({line.versions})"
-    newest = module.shipped_like(line, __version__)
+    newest = module.offered_for(line, tag)
     if any(not tags.is_older(tag, each.tag) for each in newest):
         return ""
     was_shipped = any(
@@ -117,7 +121,7 @@ def _update_command(module: _ModuleImages, line: ImageLine) -> str:
     copied = module.shipped_like(line, module.origin)
     if module.origin != __version__ and any(not tags.is_older(line.tag, each.tag) for each in copied):
         return f"{'' if module.can_merge else 'gitmesh upgrade && '}gitmesh catalogue update {line.module}"
-    wanted = [each.tag for each in module.shipped_like(line, __version__)]
+    wanted = [each.tag for each in module.offered_for(line, line.tag)]
     if line.versions and line.versions.starts_after(line.tag):
         wanted = [line.versions.first]
     majors = {each.numbers[: line.major_numbers] for each in map(tags.parse, (line.tag, *wanted)) if each}
