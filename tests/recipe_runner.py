@@ -71,9 +71,15 @@ class RecipeRunner:
     names: dict[str, str] = field(default_factory=dict)
 
     @classmethod
-    def begin(cls, folder: Path, first_port: int = 1100) -> RecipeRunner:
-        """Deploy a mesh with approval by merge, and generate the operators' SSH keys."""
+    def begin(cls, folder: Path, first_port: int = 1100, *, postgres: str = "") -> RecipeRunner:
+        """Deploy a mesh with approval by merge, and generate the operators' SSH keys.
+
+        `postgres` replaces the tag of the template's PostgreSQL.
+        """
         world = World.begin(folder / "world", int(time.time()))
+        if postgres:
+            image = f"docker.io/library/postgres:{postgres}@sha256:{'0' * 64}"
+            world.edit("modules/postgres/module.yaml", ["containers", "postgres", "image"], image)
         # Avoid the default port, which a concurrent demo's PostgreSQL may use.
         world.edit("nodes/sparta.yaml", ["ports"], {"from": first_port, "to": first_port + 99})
         world.commit_push("ports that no demo has")

@@ -1,5 +1,7 @@
 """Merging this release's bundled definitions into a mesh's copies."""
 
+import re
+
 import pytest
 
 from gitmesh.catalogue import bundled, merge
@@ -73,6 +75,11 @@ def test_removed_files_are_removed_and_local_files_stay(merged):
     assert changes == stamped(notes()) | {SCRIPT: None}
 
 
+def without_postgres_tags(definition):
+    """A copy keeps the major version of its PostgreSQL."""
+    return re.sub(rb"(image: \S+/postgres):\S+", rb"\1", definition)
+
+
 @pytest.mark.integration
 @pytest.mark.parametrize("release", RELEASES)
 @pytest.mark.system(except_for=[RELEASES[0], RELEASES[-1]])
@@ -81,7 +88,7 @@ def test_unedited_definitions_of_each_release_become_current(release):
     files = dict(release_files(release))
     for main in definitions(files):
         files |= merge_definition(files, main).changes
-        assert unstamped(files[main]) == release_files()[main]
+        assert without_postgres_tags(unstamped(files[main])) == without_postgres_tags(release_files()[main])
         assert not merge_definition(files, main).changes
 
 

@@ -7,7 +7,9 @@ from gitmesh.catalogue.bundled import files_of, module_path, readable_by, releas
 from gitmesh.catalogue.bundled_images import bundled_images
 from gitmesh.catalogue.merge import merge_definition
 from gitmesh.catalogue.superseded import ServiceImages, superseded_images
-from gitmesh.core.model.format_versions import V0_3, V0_4, V0_6
+from gitmesh.core.model.format_versions import V0_3, V0_4, V0_6, V0_7
+from gitmesh.images.update import image_lines, newer_tags
+from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
 
 DIGEST = f"sha256:{'a' * 64}"
@@ -35,6 +37,10 @@ def copy_of(name, origin, tag):
         ("miniflux", __version__, "2.9.1", "2.9.2", None),
         ("miniflux", __version__, "2.9.1", "sha-4821907", None),
         ("postgres", __version__, "17", None, None),
+        ("postgres", V0_7, "17.12", None, None),
+        ("postgres", __version__, "17.12", None, None),
+        ("postgres", V0_3, "17.6", None, "gitmesh catalogue update postgres"),
+        ("postgres", __version__, "17.6", None, "gitmesh image update postgres"),
     ],
 )
 def test_note_ends_in_its_fix(name, origin, tag, running, command):
@@ -47,23 +53,76 @@ def test_note_ends_in_its_fix(name, origin, tag, running, command):
 
 
 @pytest.mark.parametrize(
-    ("name", "tag"),
+    ("name", "origin", "tag"),
     [
-        ("synapse", "v1.163.2"),
-        ("synapse", "v1.167.0"),
-        ("mediawiki", "1.43.11"),
-        ("mediawiki", "1.43.12"),
-        ("mariadb", "11.8.9"),
+        ("synapse", V0_6, "v1.163.2"),
+        ("synapse", V0_6, "v1.167.0"),
+        ("mediawiki", V0_6, "1.43.11"),
+        ("mediawiki", V0_6, "1.43.12"),
+        ("mariadb", V0_6, "11.8.9"),
+        ("gitea", V0_7, "28.4.0-rootless"),
+        ("gitea", V0_7, "28.5.0-rootless"),
+        ("sso", V0_7, "28.5.0"),
+        ("immich", V0_7, "v3.4.3"),
+        ("paperless-ngx", V0_7, "3.5.1"),
+        ("umami", V0_7, "3.5.0"),
+        ("pgadmin", V0_7, "9.19"),
+        ("registry", V0_7, "3.1.4"),
+        ("redis", V0_7, "8.2.12"),
+        ("ntfy", V0_7, "v2.40.0"),
+        ("prometheus", V0_7, "v3.13.5"),
     ],
 )
-def test_mesh_is_told_of_a_security_release_and_gets_it(name, tag):
-    """The tags are those that 0.6.0 shipped, and later ones that its `add` may have selected."""
-    (files, image), (fixed,) = copy_of(name, V0_6, tag), bundled_images(name)
-    files |= settings(V0_6)
-    service = ServiceImages(f"{name}@athens", name, {name: f"{image}@{DIGEST}"})
+def test_mesh_is_told_of_a_security_release_and_gets_it(name, origin, tag):
+    """The tags are those that `origin` shipped, and later ones that its `add` may have selected."""
+    (files, image), fixed = copy_of(name, origin, tag), bundled_images(name)[0]
+    files |= settings(origin)
+    service = ServiceImages(f"{name}@athens", name, {fixed.keys[1]: f"{image}@{DIGEST}"})
     (note,) = superseded_images(files, [service], lambda _: [])[service.id]
     assert note.endswith(f": gitmesh catalogue update {name}")
     assert fixed.image.encode() in merge_definition(files, module_path(name)).changes[module_path(name)]
+
+
+def merged_images(files, name):
+    """Return the module's images by container after an update without conflicts, and the mesh's files."""
+    main = module_path(name)
+    merged = merge_definition(files, main)
+    assert not merged.conflicts
+    files = files | merged.changes
+    return {each.keys[1]: each for each in image_lines(main, read(main, files[main])[0])}, files
+
+
+@pytest.mark.parametrize(
+    ("origin", "tag", "kept", "next_tag"),
+    [
+        (V0_7, "17.12", "17.12", "17.21"),
+        (V0_7, "17.20", "17.20", "17.21"),
+        (V0_3, "17.6", "17.12", "17.21"),
+        (V0_7, "18.1", "18.7", "18.8"),
+    ],
+)
+def test_postgres_keeps_its_major_version_and_gets_its_patches(origin, tag, kept, next_tag):
+    line = merged_images(copy_of("postgres", origin, tag)[0], "postgres")[0]["postgres"]
+    assert line.tag == kept and kept in line.versions
+    assert newer_tags(line, ["17.21", "18.8", "19.0"])[0] == next_tag
+
+
+def test_immich_is_updated_without_its_database():
+    images, files = merged_images(copy_of("immich", V0_7, "v3.4.2")[0], "immich")
+    old, new = (
+        {each.keys[1]: each.image for each in bundled_images("immich", x)} for x in (V0_7, __version__)
+    )
+    running = {name: each.image for name, each in images.items()}
+    assert old["database"] != new["database"]
+    assert running == new | {"database": old["database"]}
+    service = ServiceImages("immich@athens", "immich", running)
+    assert superseded_images(files, [service], lambda _: []) == {service.id: ()}
+
+
+def test_merge_stays_within_a_range_that_the_operator_has_ended():
+    main, (files, image) = module_path("redis"), copy_of("redis", V0_7, "8.2.13")
+    files[main] = files[main].replace(b"to: '8'}", b"to: '8.2'}")
+    assert f"image: {image}\n".encode() in merge_definition(files, main).changes[main]
 
 
 def test_override_whose_update_is_not_deployed_yet_is_not_blamed():

@@ -200,14 +200,14 @@ def test_another_major_version_of_a_database_is_refused_before_the_merge(
     module = (PROJECT / "mesh-repo-template" / path).read_text()
     old = module.replace("    upgrade: {major: manual}\n", "")
     world = deploy_with_release(tmp_path, "", {path: old})
-    world.write(path, (old if not upgrade else module).replace("/postgres:17.", "/postgres:18."))
+    world.write(path, (old if not upgrade else module).replace("/postgres:18.", "/postgres:19."))
     fit_modules_to_release(world.mesh)
-    world.commit_push("PostgreSQL 18")
+    world.commit_push("PostgreSQL 19")
     refusal = single_refusal(world)
-    assert refusal.code is Code.UPGRADE_UNSAID and "data is from version 17" in refusal.message
+    assert refusal.code is Code.UPGRADE_UNSAID and "data is from version 18" in refusal.message
 
     run_shell(world, str(refusal.answers[0].command))
-    world.commit_push("PostgreSQL 18, elsewhere")
+    world.commit_push("PostgreSQL 19, elsewhere")
     assert world.deploy().refusals == ()
     assert b'"versions"' not in world.deployed()["record.json"]
     git(world.mesh, "fetch", "-q")

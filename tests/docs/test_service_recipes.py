@@ -40,7 +40,7 @@ REDIS = {
 def house(tmp_path: Path) -> RecipeRunner:
     """A mesh in which everything runs that can without a backend."""
     # Some of these recipes run PostgreSQL, where the nodes of other test files must not sign in.
-    found = RecipeRunner.begin(tmp_path, first_port=1200)
+    found = RecipeRunner.begin(tmp_path, first_port=1200, postgres="17.12")
     found.pull(*NODES)
     return found
 
@@ -63,13 +63,13 @@ def check_rotated(house: RecipeRunner) -> None:
 def registry_with_newer_gitea(house: RecipeRunner) -> Iterator[None]:
     with serving(house.home("you")) as registry:
         house.world.edit("mesh.yaml", ["registries"], {"docker.io": {"mirror": registry.address}})
-        for tag in ("28.4.0-rootless", "28.5.0-rootless"):
+        for tag in ("29.0.0-rootless", "29.1.0-rootless"):
             registry.push(f"gitea/gitea:{tag}")
         yield
 
 
 def check_image_updated(house: RecipeRunner) -> None:
-    assert b"gitea:28.5.0-rootless@" in house.world.deployed()["nodes/athens/declaration.json"]
+    assert b"gitea:29.1.0-rootless@" in house.world.deployed()["nodes/athens/declaration.json"]
 
 
 def lose_disk(house: RecipeRunner) -> None:

@@ -44,8 +44,8 @@ def check_everyday_changes(lab: Lab, change: Callable[[str], object]) -> None:
     old = running_image(SECOND)
     # Start from the original image, because podman rejects the history of a variant.
     definition = run_on_laptop(lab, "cat modules/gitea/module.yaml").said
-    new = publish_patch(lab[SECOND], re.findall(r"image: (\S+)", definition)[0], "28.4.2-rootless")
-    change("gitmesh image set gitea 28.4.2-rootless --sync")
+    new = publish_patch(lab[SECOND], re.findall(r"image: (\S+)", definition)[0], "29.0.2-rootless")
+    change("gitmesh image set gitea 29.0.2-rootless --sync")
     assert new.partition("@")[2] in running_image(SECOND)
     change("gitmesh rollback gitea --sync")
     assert running_image(SECOND) == old

@@ -18,7 +18,7 @@ def offer_registry(booted):
     bundled = PROJECT / "catalogue/modules/registry"
     module = shutil.copytree(bundled, home / "registry") / "module.yaml"
     images = {
-        "registry": push_image(booted.network.enclosure, home, "library/registry:3.1.2", _REGISTRY),
+        "registry": push_image(booted.network.enclosure, home, "library/registry:3.1.5", _REGISTRY),
         "caddy": re.findall(r"image: (\S+)", (home / "modules/caddy/module.yaml").read_text())[0],
     }
     module.write_text(

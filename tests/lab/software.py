@@ -106,6 +106,7 @@ def applications() -> dict[str, Image]:
     libraries = ("radicale", "dateutil", "defusedxml", "passlib", "vobject", "six")
     return {
         **{name: each for name, each in images().items() if name.startswith("library/")},
+        "library/postgres:17.12": images()[POSTGRES],
         "gitea/gitea:1.25-rootless": Image(
             programs=(
                 "/usr/bin/git",

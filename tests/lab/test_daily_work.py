@@ -100,7 +100,7 @@ def test_image_update_fails_no_request(booted: Lab) -> None:
     run(booted, f"git add -A && git commit -qm 'Add a node' && {SYNC}")
     run(booted, f"gitmesh add gitea --node {SECOND} --yes")
     old = gitea_image(booted)
-    new = publish_patch(booted[SERVER], old, "28.4.1-rootless")
+    new = publish_patch(booted[SERVER], old, "29.0.1-rootless")
     digest = new.partition("@")[2]
     run(booted, f"sed -i 's|{old}|{new}|' {MODULE} && git commit -qam 'Update Gitea'")
     run(booted, f"python3 {_LOAD} '{SYNC}' https://{SITE}/ https://{SECOND_SITE}/ > ~/codes.json")

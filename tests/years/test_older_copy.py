@@ -123,10 +123,10 @@ def test_service_under_an_old_node_name_has_secrets_after_boot(lived: Year) -> N
 
 def test_retried_upgrade_rejects_data_of_the_first_attempt(lived: Year) -> None:
     house, module = lived.house, lived.world.mesh / "modules/postgres/module.yaml"
-    module.write_text(module.read_text().replace("postgres:17.12", "postgres:18.1"))
-    house.run("place", "postgres@delphi", "data", "/var/lib/mesh/postgres/data-18")
-    run_and_deploy(lived, "place postgres@sparta data /var/lib/mesh/postgres/data-18", *house.nodes)
-    old, new = (node_path(lived, "sparta", f"/var/lib/mesh/postgres/{each}") for each in ("data", "data-18"))
+    module.write_text(module.read_text().replace("postgres:18.", "postgres:19."))
+    house.run("place", "postgres@delphi", "data", "/var/lib/mesh/postgres/data-19")
+    run_and_deploy(lived, "place postgres@sparta data /var/lib/mesh/postgres/data-19", *house.nodes)
+    old, new = (node_path(lived, "sparta", f"/var/lib/mesh/postgres/{each}") for each in ("data", "data-19"))
     check = [
         "sh",
         "-c",
@@ -136,7 +136,7 @@ def test_retried_upgrade_rejects_data_of_the_first_attempt(lived: Year) -> None:
         node_path(lived, "sparta", folder_of("postgres_sparta", "data")),
     ]
     assert (
-        "17 is still running" in status_message(lived, "postgres@sparta")
+        "18 is still running" in status_message(lived, "postgres@sparta")
         and not subprocess.run(check).returncode
     )
     assert "`gitmesh pull --upgrade postgres` on sparta" in status_message(lived, "postgres@sparta")

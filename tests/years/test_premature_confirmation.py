@@ -197,9 +197,9 @@ def test_next_move_names_the_source_of_an_unconfirmed_move(lived: Year) -> None:
 
 def test_reverted_upgrade_reports_that_the_data_is_in_place(lived: Year) -> None:
     house, module = lived.house, lived.world.mesh / "modules/postgres/module.yaml"
-    module.write_text(module.read_text().replace("postgres:17.12", "postgres:18.1"))
-    house.run("place", "postgres@delphi", "data", "/var/lib/mesh/postgres/data-18")
-    run_and_deploy(lived, "place postgres@sparta data /var/lib/mesh/postgres/data-18", *house.nodes)
+    module.write_text(module.read_text().replace("postgres:18.", "postgres:19."))
+    house.run("place", "postgres@delphi", "data", "/var/lib/mesh/postgres/data-19")
+    run_and_deploy(lived, "place postgres@sparta data /var/lib/mesh/postgres/data-19", *house.nodes)
     run_and_deploy(lived, "assign postgres sparta --moved data", *house.nodes)
     for commit in ("HEAD", "HEAD~2"):
         git(lived.world.mesh, "revert", "--no-commit", commit)

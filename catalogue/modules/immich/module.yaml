@@ -1,8 +1,8 @@
-# Sources, not at this tag: the API types in @immich/sdk 3.1.0, https://github.com/immich-app/immich
+# Sources: https://github.com/immich-app/immich/tree/v4.0.1
 # (docker/docker-compose.rootless.yml, server/Dockerfile, server/bin/start.sh,
 # server/src/repositories/config.repository.ts) and https://github.com/immich-app/base-images.
 module: immich
-about: A photo and video library with backup from phones.
+about: A photo and video library with backup from phones. Needs 6 GB of memory.
 admin-user: 'admin@${web:name}'
 requires:
   web:       {module: route, upstream: '${http:address}'}
@@ -30,8 +30,8 @@ requires:
   mesh:      {mesh: facts}
 containers:
   immich:
-    image: ghcr.io/immich-app/immich-server:v3.4.2
-    versions: {from: '3.4', to: '3.4'}
+    image: ghcr.io/immich-app/immich-server:v4.0.1
+    versions: {from: '4.0', to: '4.0'}
     upgrade: {minor: automatic}
     user: '1000:1000'
     keep-capabilities: []
@@ -99,15 +99,15 @@ containers:
           /photos: photos
   machine-learning:
     # Keep this tag equal to the server's.
-    image: ghcr.io/immich-app/immich-machine-learning:v3.4.2
-    versions: {from: '3.4', to: '3.4'}
+    image: ghcr.io/immich-app/immich-machine-learning:v4.0.1
+    versions: {from: '4.0', to: '4.0'}
     mounts:
       /cache: models
     health: {tcp: 3003, within: 5m}
   # Immich needs the VectorChord extension and a superuser, which the mesh's PostgreSQL does not offer.
   database:
-    image: ghcr.io/immich-app/postgres:14-vectorchord0.4.3-pgvectors0.2.0
-    versions: {from: '14', to: '14'}
+    image: ghcr.io/immich-app/postgres:19-vectorchord1.5.0
+    versions: {from: '14', to: '19'}
     user: '999:999'
     keep-capabilities: []
     shm: 128m
@@ -123,8 +123,8 @@ containers:
     health: {command: [pg_isready, -h, 127.0.0.1, -U, postgres]}
   # Immich has no setting for the key prefix that the mesh's Redis requires.
   redis:
-    image: docker.io/library/redis:8.2.11
-    versions: {from: '8.2', to: '8'}
+    image: docker.io/library/redis:8.12.2
+    versions: {from: '8.2.13', to: '8'}
     user: '999:999'
     keep-capabilities: []
     command: [redis-server, /etc/redis.conf]

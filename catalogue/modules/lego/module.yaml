@@ -19,7 +19,7 @@ exceptions:
   8.8.8.8: Google's public DNS resolver
 containers:
   lego:
-    image: docker.io/goacme/lego:v5.7.0@sha256:9fe6151508c0e1ddc51a6d3e474353520f4b008782bf0c6d31676da72e6d4766
+    image: docker.io/goacme/lego:v5.10.3
     versions: {from: '5.7', to: '5'}
     entrypoint: [/bin/sh]
     # The container only hosts the job `renew`.

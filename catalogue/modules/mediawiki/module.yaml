@@ -15,7 +15,7 @@ requires:
 containers:
   mediawiki:
     # 1.43 has long-term support. Single sign-on and object storage need extensions that the image does not include.
-    image: docker.io/library/mediawiki:1.43.14
+    image: docker.io/library/mediawiki:1.43.15
     versions: {from: '1.43.14', to: '1.43'}
     maintained: {'1.43': '2027-12-31'}
     upgrade: {minor: confirmed}

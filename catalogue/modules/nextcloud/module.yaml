@@ -23,7 +23,7 @@ requires:
 containers:
   nextcloud:
     # Upgrade one major version at a time. The image refuses every downgrade.
-    image: docker.io/library/nextcloud:34.0.6-apache
+    image: docker.io/library/nextcloud:34.0.7-apache
     versions: {from: '34', to: '34'}
     maintained: {'34': '2027-06-30'}
     upgrade: {patch: automatic}

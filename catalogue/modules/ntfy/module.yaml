@@ -21,8 +21,8 @@ requires:
   metrics: {host: port, listens: 9090}
 containers:
   ntfy:
-    image: docker.io/binwiederhier/ntfy:v2.38.2
-    versions: {from: '2.38.2', to: '2'}
+    image: docker.io/binwiederhier/ntfy:v2.41.0
+    versions: {from: '2.41', to: '2'}
     upgrade: {minor: automatic}
     user: '1000:1000'
     keep-capabilities: []

@@ -24,8 +24,8 @@ requires:
 containers:
   paperless:
     # The image starts as root to install PAPERLESS_OCR_LANGUAGES, and runs its services as UID 1000.
-    image: ghcr.io/paperless-ngx/paperless-ngx:3.5.1
-    versions: {from: '3.5', to: '3.5'}
+    image: ghcr.io/paperless-ngx/paperless-ngx:3.6.3
+    versions: {from: '3.6.1', to: '3.6'}
     upgrade: {minor: automatic}
     after: [redis]
     env:
@@ -88,8 +88,8 @@ containers:
           /etc/ssl/certs/2162829d.0: '${smtp:certificate}'
   # Celery subscribes to channels by pattern, which the mesh's Redis does not allow.
   redis:
-    image: docker.io/library/redis:8.2.11
-    versions: {from: '8.2', to: '8'}
+    image: docker.io/library/redis:8.12.2
+    versions: {from: '8.2.13', to: '8'}
     user: '999:999'
     keep-capabilities: []
     command: [redis-server, /etc/redis.conf]

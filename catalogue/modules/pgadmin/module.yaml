@@ -15,8 +15,8 @@ requires:
   http:  {host: port, listens: 8080}
 containers:
   pgadmin:
-    image: docker.io/dpage/pgadmin4:9.19
-    versions: {from: '9.19', to: '9'}
+    image: docker.io/dpage/pgadmin4:9.20
+    versions: {from: '9.20', to: '9'}
     upgrade: {minor: automatic}
     user: '5050:0'
     keep-capabilities: [NET_BIND_SERVICE]  # a file capability of the image's Python

@@ -10,8 +10,8 @@ requires:
   http:      {host: port, listens: 9090}
 containers:
   prometheus:
-    image: quay.io/prometheus/prometheus:v3.13.5
-    versions: {from: '3.13.5', to: '3'}
+    image: quay.io/prometheus/prometheus:v3.13.7
+    versions: {from: '3.13.6', to: '3'}
     maintained: {'3.13': '2027-07-31'}
     upgrade: {major: automatic}
     user: '65534:65534'

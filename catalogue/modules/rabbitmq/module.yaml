@@ -11,8 +11,9 @@ requires:
 containers:
   rabbitmq:
     # Before upgrading to the next series, run `rabbitmqctl enable_feature_flag all`. Do not skip a series.
-    image: docker.io/library/rabbitmq:4.3.8-management
+    image: docker.io/library/rabbitmq:4.3.9-management
     versions: {from: '4.3.6', to: '4.3'}
+    maintained: {'4.3': '2027-01-31'}
     upgrade: {minor: automatic}
     user: '999:999'
     keep-capabilities: []

@@ -21,8 +21,8 @@ requires:
   http:      {host: port, listens: 5000}
 containers:
   registry:
-    image: docker.io/library/registry:3.1.2
-    versions: {from: '3.1', to: '3.1'}
+    image: docker.io/library/registry:3.1.5
+    versions: {from: '3.1.5', to: '3.1'}
     upgrade: {minor: automatic}
     user: '1000:1000'
     keep-capabilities: []

@@ -73,8 +73,8 @@ containers:
     health: {http: {port: auth, path: /ping}, within: 30s}
   # Many providers accept a refresh token only once. Unlike a cookie, Redis lets parallel requests share one renewal.
   sessions:
-    image: docker.io/library/redis:8.2.11
-    versions: {from: '8.2', to: '8'}
+    image: docker.io/library/redis:8.12.2
+    versions: {from: '8.2.13', to: '8'}
     user: '999:999'
     keep-capabilities: []
     command: [redis-server, /etc/redis.conf]

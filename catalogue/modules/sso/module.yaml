@@ -18,9 +18,8 @@ requires:
 containers:
   # Gitea without repositories. Unlike the rootless image, this one includes sqlite3.
   provider:
-    # Releases before 28.4 allow unlimited guesses of a second factor.
-    image: docker.io/gitea/gitea:28.4.0
-    versions: {from: '28.4', to: '28'}
+    image: docker.io/gitea/gitea:29.0.0
+    versions: {from: '29', to: '29'}
     upgrade: {minor: automatic}
     user: '1000:1000'
     keep-capabilities: []

@@ -20,7 +20,7 @@ requires:
   sync:    {host: port, number: 22000, listens: 22000, protocol: tcp+udp, reach: public}
 containers:
   syncthing:
-    image: docker.io/syncthing/syncthing:2.0.15
+    image: docker.io/syncthing/syncthing:2.2.0
     versions: {from: '2', to: '2'}
     upgrade: {minor: automatic}
     user: '1000:1000'

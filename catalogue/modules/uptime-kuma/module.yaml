@@ -16,7 +16,7 @@ requires:
   http:    {host: port, listens: 3001}
 containers:
   uptime-kuma:
-    image: docker.io/louislam/uptime-kuma:2.5.12-rootless
+    image: docker.io/louislam/uptime-kuma:2.5.14-rootless
     versions: {from: '2.5.12', to: '2.5'}
     upgrade: {minor: automatic}
     user: '1000:1000'

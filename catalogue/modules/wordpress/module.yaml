@@ -13,7 +13,7 @@ containers:
   wordpress:
     # WordPress runs from `data`, where it updates itself. The job `install` also updates it if the image is newer.
     # Single sign-on, object storage and metrics need plugins, which the image does not include.
-    image: docker.io/library/wordpress:7.1.5-php8.3-apache
+    image: docker.io/library/wordpress:7.2.0-php8.3-apache
     versions: {from: '7.1', to: '7'}
     upgrade: {minor: automatic}
     user: '33:33'

@@ -24,8 +24,8 @@ requires:
   machine:  {host: machine}
 containers:
   gitea:
-    image: docker.io/gitea/gitea:28.4.0-rootless@sha256:15ab7fadb44981a2b781f40c712cad07066197f395100ea1c6326e14e5bb073a
-    versions: {from: '1.25', to: '28'}
+    image: docker.io/gitea/gitea:29.0.0-rootless@sha256:a9ed3accc5aa651e795321b36a1f615785e32aee89fb33293412b765b14e6e64
+    versions: {from: '29', to: '29'}
     upgrade: {minor: automatic}
     user: '1000:1000'
     keep-capabilities: []

@@ -11,7 +11,7 @@ requires:
   http:     {host: port, listens: 8080}
 containers:
   miniflux:
-    image: docker.io/miniflux/miniflux:2.3.5@sha256:8fd6c3c434ecc3d4083306f83e03c0bb74c632e0f8378da5ead7e1773b0b89c9
+    image: docker.io/miniflux/miniflux:2.3.7@sha256:7dee4a95e5b8a954f95568d5ac9dac4571e7ff41a4432cbe9d59d5f8e4b0a58a
     versions: {from: '2.3', to: '2'}
     upgrade: {minor: automatic}
     user: '65534:65534'

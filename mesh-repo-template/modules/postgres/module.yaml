@@ -10,7 +10,7 @@ requires:
   cluster:   {operator: {type: string}, default: /var/lib/postgresql/data/pgdata}
 containers:
   postgres:
-    image: docker.io/library/postgres:17.12@sha256:0d938e975177bef9f1f61f3f9dbcf2e0aa0a139568f66d3415ed8892eb97f6ac
+    image: docker.io/library/postgres:18.7@sha256:2ea8630df176ad090ec92136dee850397c5af8781e4bcf2e4162593691c61bbc
     versions: {from: '17', to: '18'}
     maintained: {'17': '2029-11-08', '18': '2030-11-14'}
     # PostgreSQL cannot read data from another major version.

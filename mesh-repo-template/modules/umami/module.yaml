@@ -13,8 +13,8 @@ requires:
   http:     {host: port, listens: 3000}
 containers:
   umami:
-    image: ghcr.io/umami-software/umami:3.5.0@sha256:b64f40400d77bcadd39cf5c62a1e368c99524ca442024f96e1133355a19a5dbc
-    versions: {from: '3.5', to: '3.5'}
+    image: ghcr.io/umami-software/umami:3.6.0@sha256:6c97d5c762d554d881027383a507fe1de3817be51d918b8247beac4ad64c6eb6
+    versions: {from: '3.6', to: '3.6'}
     upgrade: {minor: automatic}
     user: '1001:1001'
     keep-capabilities: []

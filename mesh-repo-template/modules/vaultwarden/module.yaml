@@ -14,7 +14,7 @@ requires:
 containers:
   vaultwarden:
     # Keep this current: Bitwarden's clients update themselves, and can show an empty vault with an older server.
-    image: docker.io/vaultwarden/server:1.37.5@sha256:4fe17f415f90087377d37c755e0ea3cf189dcc6794e49cdd2a9adbb4937d9e1f
+    image: docker.io/vaultwarden/server:1.38.0@sha256:56a42f2a8c00a9cdc4ba9e4bcbbe752799d2fa602544b380aa487ca1013ff950
     versions: {from: '1.37', to: '1'}
     upgrade: {minor: automatic}
     user: '1000:1000'

@@ -15,7 +15,7 @@ from gitmesh.catalogue.bundled import release_files, stamped, unstamped
 from gitmesh.catalogue.bundled_images import bundled_images
 from gitmesh.catalogue.vendor import MAX_DIFF_LINES
 from gitmesh.cli.main import cli
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_7
 from gitmesh.trust.secret import Secret
 from tests.catalogue.test_vendor import SCHEMA
 from tests.cli.commands.test_add import add, add_json
@@ -334,7 +334,7 @@ def test_update_keeps_the_edits_of_a_released_mesh(release, tmp_path):
 @pytest.mark.real
 @pytest.mark.parametrize("is_reachable", [True, False])
 def test_update_selects_the_tags_of_replaced_images_as_add_does(registry, tmp_path, is_reachable):
-    world, (bundled,) = unpack(V0_2, tmp_path / "released"), bundled_images("postgres")
+    world, (bundled,) = unpack(V0_2, tmp_path / "released"), bundled_images("postgres", V0_7)
     upgrade(world)
     newest, _ = (registry.push(f"library/postgres:{tag}") for tag in ("17.90", "18.1"))
     prepare(world, registry if is_reachable else None)

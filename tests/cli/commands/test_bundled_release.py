@@ -57,7 +57,7 @@ def test_status_and_catalogue_update_name_an_override_that_hides_a_newer_image(w
         return noted, json.loads(updated.stdout)["notes"]
 
     assert notes() == ([], [])
-    world.edit("assignments/sparta/postgres.yaml", ["images"], {"postgres": f"17.1@sha256:{'b' * 64}"})
+    world.edit("assignments/sparta/postgres.yaml", ["images"], {"postgres": f"18.1@sha256:{'b' * 64}"})
     noted, (note,) = notes()
     fix = "gitmesh image set postgres@sparta --unset"
     assert noted == ["postgres@sparta"] and note.endswith(fix)

@@ -97,14 +97,14 @@ def test_a_digest_is_replaced_only_in_a_module_that_is_named(mesh, registry):
 
 
 def test_update_stays_within_the_major_version_and_shows_the_plan(mesh, registry):
-    digests = {tag: registry.push(f"library/postgres:{tag}") for tag in ("17.12", "17.20", "18.1")}
+    digests = {tag: registry.push(f"library/postgres:{tag}") for tag in ("18.7", "18.20", "19.1")}
     before = file_contents(mesh)
-    assert "postgres 17.12 -> 17.20; 18.1 is available with --major" in run("image", "outdated", "postgres")
+    assert "postgres 18.7 -> 18.20; 19.1 is available with --major" in run("image", "outdated", "postgres")
     assert file_contents(mesh) == before
     assert "postgres restarts" in run("image", "update", "postgres")
-    assert f":17.20@{digests['17.20']}" in (mesh / "modules/postgres/module.yaml").read_text()
+    assert f":18.20@{digests['18.20']}" in (mesh / "modules/postgres/module.yaml").read_text()
     output = run("image", "update", "postgres", "--major")
-    assert "17.20 -> 18.1" in output and "help upgrade-database" in output
+    assert "18.20 -> 19.1" in output and "help upgrade-database" in output
 
 
 def test_outdated_gives_each_image_a_verdict(mesh, registry):
@@ -193,10 +193,10 @@ def test_start_pins_what_the_registry_offers(mesh, registry, monkeypatch, has_sk
             "gitmesh.app.images.remote_skopeo.run_as_root",
             lambda _route, command, stdin, timeout: subprocess.run(command, input=stdin, capture_output=True),
         )
-    newest, _ = (registry.push(f"library/postgres:{tag}") for tag in ("17.90", "18.1"))
+    newest, _ = (registry.push(f"library/postgres:{tag}") for tag in ("18.90", "19.1"))
     caddy = "modules/caddy/module.yaml"
     PinImagesStep(place=mesh, host="root@delphi").run()
-    assert f":17.90@{newest}" in (mesh / "modules/postgres/module.yaml").read_text()
+    assert f":18.90@{newest}" in (mesh / "modules/postgres/module.yaml").read_text()
     assert (mesh / caddy).read_bytes() == (TEMPLATE / caddy).read_bytes()
 
 
@@ -233,7 +233,7 @@ def test_warns_if_node_architecture_is_unknown(mesh, registry):
 
 
 def test_update_is_atomic_per_module(mesh, registry):
-    registry.push("library/postgres:17.20")
+    registry.push("library/postgres:18.20")
     registry.push("example/notes:2.5")
     edit(write_notes_module(mesh, ":2.4"), ["containers", "worker", "image"], "example/gone:2.4")
     parsed = json.loads(run("image", "update", "notes", "postgres", "--format", "json", code=1))

@@ -14,27 +14,29 @@ import pytest
 from click.testing import Result
 
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.assets import asset
 from gitmesh.repo.yaml.document import read
 from tests.canary import CANARY
 from tests.cli.json_output import JSON, validated_json
 from tests.cli.mesh_setup import gitmesh
 from tests.real import PROJECT
-from tests.template import TEMPLATE
+from tests.template import TEMPLATE, template_image
 
 pytestmark = pytest.mark.integration
 
 COMPOSE = PROJECT / "tests/cli/adopted" / "docker.json"
 """`docker inspect` output for a Compose project with Gitea, its database and a mail catcher."""
+POSTGRES = "modules/postgres/module.yaml"
 PASSWORD = "hunter2"
 DB = "/var/lib/docker/volumes/forge_db/_data"
 
 
 @pytest.fixture
 def mesh(tmp_path: Path) -> Path:
-    """The template's mesh, with nothing on athens."""
+    """The template's mesh, with nothing on athens, and with the PostgreSQL version of the Compose project."""
     folder = tmp_path / "mesh"
     shutil.copytree(TEMPLATE, folder)
+    module = folder / POSTGRES
+    module.write_text(module.read_text().replace(template_image("postgres"), "library/postgres:17.12"))
     shutil.rmtree(folder / "assignments/athens")
     return folder
 
@@ -140,14 +142,15 @@ def test_adoption_that_would_lose_data_is_refused(mesh: Path) -> None:
 
 @pytest.mark.rule("E6")
 def test_module_with_other_data_path_is_not_adopted(mesh: Path) -> None:
-    module = mesh / "modules/postgres/module.yaml"
-    module.write_text(module.read_text().replace("${cluster:value}", "/var/lib/postgresql/data/pgdata"))
+    module = mesh / POSTGRES
+    unedited = module.read_text()
+    module.write_text(unedited.replace("${cluster:value}", "/var/lib/postgresql/data/pgdata"))
     done = adopt(mesh)
     assert "does not store its data in /var/lib/postgresql/data/pgdata" in done.output
     assert written_assignments(mesh).keys() == {"gitea"}
     assert "`database` will be a copy of the database `gitea` in forge-db-1; the service waits" in done.output
 
-    shutil.copy(asset("mesh-repo-template") / "modules/postgres/module.yaml", module)
+    module.write_text(unedited)
     adopt(mesh)
     assert not open_mesh(mesh).mesh.assignments["gitea@athens"].awaited, "its server is taken up after all"
 
@@ -171,6 +174,26 @@ def test_other_postgresql_major_version_is_not_adopted(mesh: Path, tag: str) -> 
 
 
 @pytest.mark.rule("E6", "G13")
+def test_postgresql_18_is_adopted_once_the_module_mounts_its_volume(mesh: Path) -> None:
+    def change(there: Any) -> None:
+        environment = ["POSTGRES_USER=gitea", "PG_MAJOR=18", f"PGDATA={cluster}"]
+        there["db"]["Config"] |= {"Image": "postgres:18.6", "Env": environment}
+        there["db"]["Mounts"][0]["Destination"] = "/var/lib/postgresql"
+
+    cluster, shipped = "/var/lib/postgresql/18/docker", (TEMPLATE / POSTGRES).read_text()
+    source = modified_inspect_file(mesh, change)
+    (mesh / POSTGRES).write_text(shipped)
+    adopt(mesh, source=source)
+    assert "postgres" not in written_assignments(mesh)
+
+    (mesh / POSTGRES).write_text(
+        shipped.replace("/var/lib/postgresql/data: data", "/var/lib/postgresql: data")
+    )
+    adopt(mesh, source=source)
+    assert written_assignments(mesh)["postgres"] == {"place": {"data": DB}, "values": {"cluster": cluster}}
+
+
+@pytest.mark.rule("E6", "G13")
 def test_collation_change_is_reported(mesh: Path) -> None:
     def change(there: Any) -> None:
         there["db"]["Config"]["Image"] = "postgres:17-alpine"
@@ -188,11 +211,11 @@ def test_irreversible_upgrade_and_downgrade_are_reported(mesh: Path) -> None:
 
     version = "1.24.6"
     done = adopt(mesh, source=modified_inspect_file(mesh, change))
-    assert "note: the data is upgraded from version 1.24 to 28.4, which cannot be undone" in done.output
+    assert "note: the data is upgraded from version 1.24 to 29.0, which cannot be undone" in done.output
     shutil.rmtree(mesh / "assignments/athens")
-    version = "28.5.0"
+    version = "29.1.0"
     done = adopt(mesh, source=modified_inspect_file(mesh, change))
-    assert "version 28.5 or later in modules/gitea/module.yaml" in done.output
+    assert "version 29.1 or later in modules/gitea/module.yaml" in done.output
     assert "gitea" not in written_assignments(mesh)
 
 

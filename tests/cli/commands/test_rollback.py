@@ -200,10 +200,10 @@ def test_a_catalogue_returns_with_its_pin(world: World) -> None:
 
 
 def test_migrated_data_needs_a_restore(world: World) -> None:
-    replace_text(world.mesh / MODULE, "28.4.0-rootless@sha256:1", "28.4.1-rootless@sha256:2")
+    replace_text(world.mesh / MODULE, "29.0.0-rootless@sha256:a", "29.0.1-rootless@sha256:2")
     deploy(world)
     roll_back(world)
-    replace_text(world.mesh / MODULE, "28.4.0-rootless@sha256:1", "28.5.0-rootless@sha256:3")
+    replace_text(world.mesh / MODULE, "29.0.0-rootless@sha256:a", "29.1.0-rootless@sha256:3")
     replace_text(world.mesh / WEB, "web:1@sha256:1", "web:2@sha256:2")
     deploy(world)
     assert roll_back(world, "gitea --yes", code=3)["error"]["command"].startswith("gitmesh restore gitea@")
@@ -222,7 +222,7 @@ def test_additions_and_moves_are_not_undone(world: World) -> None:
 
 def test_a_moved_service_takes_an_earlier_configuration_on_its_new_node(world: World) -> None:
     good = deploy(world, "set gitea env.A=1")
-    replace_text(world.mesh / MODULE, "28.4.0-rootless@sha256:1", "28.4.1-rootless@sha256:2")
+    replace_text(world.mesh / MODULE, "29.0.0-rootless@sha256:a", "29.0.1-rootless@sha256:2")
     deploy(world, "set gitea env.A=2")
     deploy(world, "move gitea delphi")
     assert roll_back(world, f"gitea --to {good} --yes")["rollback"]["to"] == good

@@ -67,7 +67,7 @@ def upgrade(scene: DataScene) -> Words:
     """Upgrade every server to the next major version."""
     file = scene.mesh.world.mesh / "modules/postgres/module.yaml"
     text, count = re.subn(
-        r"postgres:17\.\d+@sha256:\w+", f"postgres:18.1@sha256:{'8' * 64}", file.read_text()
+        r"postgres:18\.\d+@sha256:\w+", f"postgres:19.1@sha256:{'8' * 64}", file.read_text()
     )
     file.write_text(text)
     return _COMMIT if count else None
