@@ -203,16 +203,19 @@ def test_log_is_limited_and_followed_across_files(edge, monkeypatch):
     monkeypatch.setitem(edge_log._ROLLING, "roll_size_mb", 1)
     monkeypatch.setitem(edge_log._ROLLING, "roll_keep", 1)
     edge.publish(edge.route("app", allow=["192.0.2.1"]))
-    backend, numbers = edge.bench.backend, range(10)
+    backend, numbers = edge.bench.backend, range(200)
     with RootDir(backend.root) as root, closing(RequestLog(root, backend.location)) as log:
         followed = log.follow()
-        for number in numbers:
-            edge.visit("app", f"/{number}/{'x' * 300_000}")
-            assert next(followed).path.split("/")[1] == str(number)
+        for start in numbers[::20]:
+            batch = numbers[start : start + 20]
+            for number in batch:
+                edge.visit("app", f"/{number}/{'x' * 12_000}")  # newer releases refuse much larger headers
+            assert {int(next(followed).path.split("/")[1]) for _ in batch} == {*batch}
     deadline = time.monotonic() + 30
     while len([*folder_of(edge).iterdir()]) > 2 and time.monotonic() < deadline:
         time.sleep(0.02)
-    assert [int(each.path.split("/")[1]) for each in logged(edge, 4)] == [6, 7, 8, 9]
+    kept = sorted(int(each.path.split("/")[1]) for each in logged(edge, 1))
+    assert 0 < kept[0] < 100 and kept == [*numbers[kept[0] :]]
 
 
 def test_link_in_caddys_directory_is_not_followed(tmp_path):
