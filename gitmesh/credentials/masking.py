@@ -13,7 +13,7 @@ from functools import lru_cache
 from itertools import filterfalse
 from urllib.parse import quote
 
-from gitmesh.core.model.literal_text import label_false_holes, label_false_references
+from gitmesh.core.model.literal_text import label_false_holes, label_false_references, without_label_ends
 from gitmesh.credentials import patterns
 from gitmesh.credentials.words import BASIC_LOGIN, URL_CREDENTIAL, is_made_of_words, is_secret, random_words
 
@@ -84,7 +84,10 @@ def mask_credentials(
     lines = [each if len(each) <= _MAX_LINE else HIDDEN for each in text.split("\n")]
     shortened = "\n".join(lines)
     scanned = _blank_holes(shortened)
-    spans = _find_credentials(scanned, {*known, *_quoted_credentials(scanned)})
+    readings = {scanned, without_label_ends(scanned)}
+    spans = (
+        span for each in readings for span in _find_credentials(each, {*known, *_quoted_credentials(each)})
+    )
     shown = _public_parts(public) - known
     return _hide_spans(
         shortened, (each for each in spans if shortened[slice(*each)].strip("'\"") not in shown)

@@ -63,3 +63,10 @@ def test_a_password_that_looks_like_a_placeholder_is_hidden(password):
     values = {"db-password": password, "env.ADMIN_PASSWORD": password}
     found = differences({APP: module}, {APP: module, ASSIGNMENT: {"values": values}})
     assert found and "sunshine" not in json.dumps(found)
+
+
+@pytest.mark.rule("C10")
+def test_the_brace_of_a_labelled_literal_does_not_end_a_password():
+    typed = "--mode=fast password=a${b@c}sunshine --level=2"
+    found = differences({}, variable("OPTIONS", typed))
+    assert found and "sunshine" not in json.dumps(found)
