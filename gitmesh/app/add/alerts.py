@@ -19,6 +19,7 @@ from gitmesh import fsops
 from gitmesh.app.edits.assign import AssignOptions
 from gitmesh.app.edits.replica_edits import available_watcher
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.keys.hand import refuse_marked_line
 from gitmesh.app.nodes.site import Site
 from gitmesh.app.remote.access import route_to
 from gitmesh.app.remote.ssh import NO_PROMPTS, SshError, run_as_root
@@ -84,6 +85,8 @@ class AlertSetup(Struct, frozen=True):
             has_failed, has_relay = _failed_test_marker(tree, self.name).exists(), _has_relay(tree.mesh)
             choices = prompter.ask_alerts(is_set_up=bool(current), has_failed=has_failed, has_relay=has_relay)
             setup = self._with(choices)
+        for name, value in setup.secrets.items():
+            refuse_marked_line(name, value)
         for name in _URL_SECRETS:
             if name in setup.secrets and not is_web_url(
                 setup.secrets[name].reveal().decode(errors="replace")

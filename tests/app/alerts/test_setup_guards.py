@@ -8,6 +8,7 @@ import pytest
 from gitmesh.app.add import alerts
 from gitmesh.app.add.alerts import AlertSetup, AssignOptions, _mail_values
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.keys.hand import MarkedSecretError
 from gitmesh.trust.secret import Secret
 from tests.stubs import stub
 
@@ -99,3 +100,10 @@ def test_a_server_may_have_a_port_but_email_takes_one_address():
     for words in (["server=mail.example:465", "port=587"], ["email=a@example.org,b@example.org"]):
         with pytest.raises(UsageError):
             _mail_values(words)
+
+
+def test_a_marked_webhook_file_is_refused_for_its_mark(monkeypatch):
+    monkeypatch.setattr(alerts, "_check_format", lambda _: None)
+    marked = {"webhook": Secret(b"\xef\xbb\xbfhttps://ntfy.example.org/Tulip0123")}
+    with pytest.raises(MarkedSecretError):
+        AlertSetup("alerts", AssignOptions(), marked).complete(tree(), None)
