@@ -12,6 +12,7 @@ from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_8, can_read
 from gitmesh.core.model.mesh import Json
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.strict import CAPITALISED, holds_text, value_at
+from gitmesh.text.decoding import decode_utf8
 
 if TYPE_CHECKING:
     from gitmesh.repo.yaml.parse import YamlNode
@@ -51,7 +52,7 @@ def _lower_file(blob: bytes) -> bytes:
     scalars = _capitalised_scalars(blob)
     if not scalars:
         return blob
-    characters = list(blob.decode("utf-8-sig"))
+    characters = list(decode_utf8(blob))
     for _, node in scalars:
         characters[node.start : node.end] = node.value.lower()
     body = "".join(characters).encode()
@@ -63,7 +64,7 @@ def _capitalised_scalars(blob: bytes) -> list[tuple[_Keys, YamlNode]]:
     from gitmesh.repo.yaml.parse import parse
 
     _, refusals = read("", blob)
-    root = None if refusals else parse(blob.decode("utf-8-sig")).root
+    root = None if refusals else parse(decode_utf8(blob)).root
     found = () if root is None else _walk(root, ())
     return [
         (keys, node) for keys, node in found if node.plain and node.value in CAPITALISED and holds_text(keys)

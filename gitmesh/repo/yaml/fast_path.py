@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import Any
 
 from yaml import MappingEndEvent, ScalarEvent, SequenceEndEvent, StreamEndEvent, YAMLError
-from yaml.cyaml import CParser
+from yaml.cyaml import CParser  # type: ignore[attr-defined]  # the stubs omit this export
 
 from gitmesh.core.model.mesh import Json
 from gitmesh.repo.yaml.strict import (
@@ -138,8 +138,8 @@ class _EventReader:
 
     def _follows_colon(self, event: Any) -> bool:
         """Return whether no space separates a value from its key's colon, which only some parsers allow."""
-        start = event.start_mark
-        return self.lines[start.line].endswith(":", 0, start.column)
+        line: str = self.lines[event.start_mark.line]
+        return line.endswith(":", 0, event.start_mark.column)
 
     def _require_indented(self, first: Any, last: Any, parent: Any) -> None:
         """Check the continuation lines of quoted text or brackets, whose indentation libyaml ignores."""
