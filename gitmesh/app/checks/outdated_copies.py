@@ -13,7 +13,7 @@ from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal
 from gitmesh.core.model.wording import first_and_more
-from gitmesh.core.plan.former_values import FormerValues, Replacement, former_values
+from gitmesh.core.plan.former_values import FormerValues, ReplacedValue, former_values
 from gitmesh.repo.yaml.document import read
 
 _SETTINGS = ("mesh.yaml", "nodes/", "assignments/", "spreads/", "values/")
@@ -121,7 +121,7 @@ def _set_command(mesh: Mesh, at: At, text: str) -> str | None:
     return shlex.join(("gitmesh", "set", *owner, f"{key}={text}")) if is_settable else None
 
 
-def _warning(at: At, made: Sequence[Replacement], command: str | None) -> Refusal:
+def _warning(at: At, made: Sequence[ReplacedValue], command: str | None) -> Refusal:
     distinct = list(dict.fromkeys(made))
     place = f"`{'.'.join(map(str, at.keys))}`" if at.keys else "this file"
     kept = " and ".join(f"`{each.old}`, the former {each.meaning}" for each in distinct)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.edits.assignment_draft import AssignmentDraft
 from gitmesh.app.edits.image_edits import earlier_pins, put_images
+from gitmesh.app.edits.renamed_settings import keep_renamed_calls
 from gitmesh.app.edits.save_edits import Changes, edit_errors
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.checkout import Checkout
@@ -265,6 +266,8 @@ def _earlier_module(current: Checkout, earlier: Checkout, name: str) -> Changes:
             changes |= _earlier_folder(current, earlier, f"catalogue/{catalogue}/")
             pins = changes.get(PINS, current.files.get(PINS))
             changes[PINS] = _restore_keys(PINS, pins, earlier.files[PINS], [(catalogue,)])
+    if changes:
+        changes |= keep_renamed_calls(current, current.with_files(changes), name)
     return changes
 
 

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from gitmesh.app.edits.save_edits import edit_errors
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.http_service import SERVICE_ASK, called_name, is_service_contract
-from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.mesh import Json, Mesh, Module
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import drop, put
 
@@ -45,14 +45,36 @@ def rename_in_mesh_file(blob: bytes, services: Mapping[str, str]) -> bytes:
 
 
 def rename_in_callers(checkout: Checkout, old: str, new: str) -> dict[str, bytes]:
-    """Return the modules that call `old`, with `service: NEW`. A vendored module gets an override."""
-    mesh, changes = checkout.mesh, dict[str, bytes]()
-    for module in mesh.defined_modules().values():
-        is_local = module.at.file.startswith("modules/")
-        path = module.at.file if is_local else f"modules/{module.name}/module.override.yaml"
-        for each in module.requires.values():
-            if is_service_contract(mesh, each.contract) and called_name(each) == old:
-                blob = changes.get(path, checkout.files.get(path, b""))
-                with edit_errors(path):
-                    changes[path] = put(blob, ["requires", each.name, SERVICE_ASK], new)
+    """Return the modules that call `old`, with `service: NEW`."""
+    changes: dict[str, bytes] = {}
+    for module in checkout.mesh.defined_modules().values():
+        calls = _called_services(checkout.mesh, module)
+        changes |= _put_services(checkout, module, {name: new for name, each in calls.items() if each == old})
     return changes
+
+
+def keep_renamed_calls(current: Checkout, restored: Checkout, name: str) -> dict[str, bytes]:
+    """Return the `restored` module `name` with today's names for the called services that no longer exist."""
+    now, then = current.mesh.modules.get(name), restored.mesh.modules.get(name)
+    if now is None or then is None:
+        return {}
+    wanted, earlier = _called_services(current.mesh, now), _called_services(restored.mesh, then)
+    changed = (key for key in wanted.keys() & earlier.keys() if wanted[key] != earlier[key])
+    renamed = sorted(key for key in changed if not current.services_running(earlier[key]))
+    return _put_services(restored, then, {key: wanted[key] for key in renamed})
+
+
+def _called_services(mesh: Mesh, module: Module) -> dict[str, str]:
+    calls = (each for each in module.requires.values() if is_service_contract(mesh, each.contract))
+    return {each.name: called_name(each) for each in calls}
+
+
+def _put_services(checkout: Checkout, module: Module, services: Mapping[str, str]) -> dict[str, bytes]:
+    """Return the file that sets the service of each requirement. A vendored module gets an override."""
+    is_local = module.at.file.startswith("modules/")
+    path = module.at.file if is_local else f"modules/{module.name}/module.override.yaml"
+    blob = checkout.files.get(path, b"")
+    with edit_errors(path):
+        for name, service in services.items():
+            blob = put(blob, ["requires", name, SERVICE_ASK], service)
+    return {path: blob} if services else {}

@@ -17,7 +17,7 @@ _HOST = re.compile(
 """A whole host name or IP address, so that `10.7.0.1` is not found in `10.7.0.12`."""
 
 
-class Replacement(Struct, frozen=True):
+class ReplacedValue(Struct, frozen=True):
     """A value that a change replaces. `meaning` completes "the former …"."""
 
     old: str
@@ -28,17 +28,17 @@ class Replacement(Struct, frozen=True):
 class FormerValues(Struct, frozen=True):
     """The replacements of a change, each by its old value."""
 
-    hosts: Mapping[str, Replacement]
-    domains: Mapping[str, Replacement]
+    hosts: Mapping[str, ReplacedValue]
+    domains: Mapping[str, ReplacedValue]
     """These also apply to the names below them. An entry without a change shields a longer domain."""
-    settings: Mapping[str, Replacement]
+    settings: Mapping[str, ReplacedValue]
     """These apply only to a whole value."""
 
     def old_values(self) -> set[str]:
         found = (*self.hosts.values(), *self.domains.values(), *self.settings.values())
         return {each.old for each in found if each.old != each.new}
 
-    def update(self, text: str) -> tuple[str, list[Replacement]]:
+    def update(self, text: str) -> tuple[str, list[ReplacedValue]]:
         """Return `text` with the new values, and the replacements that were made."""
         if whole := self.settings.get(text):
             return whole.new, [whole]
@@ -54,7 +54,7 @@ class FormerValues(Struct, frozen=True):
 
         return _HOST.sub(update_host, text), made
 
-    def _closest_domain(self, host: str) -> Replacement | None:
+    def _closest_domain(self, host: str) -> ReplacedValue | None:
         matches = [each for each in self.domains if f".{host}".endswith(f".{each}")]
         return self.domains[max(matches, key=len)] if matches else None
 
@@ -66,12 +66,12 @@ def former_values(old: Mesh, new: Mesh) -> FormerValues:
     in_use = {new.domain, *(each.new for each in pairs)}
     if changed:
         in_use |= {each.new for each in (*_node_addresses(new, new), *_route_names(new, new))}
-    domains = [Replacement(f"{old.name}.internal", f"{new.name}.internal", "private domain of the mesh")]
+    domains = [ReplacedValue(f"{old.name}.internal", f"{new.name}.internal", "private domain of the mesh")]
     if old.domain and new.domain:
-        domains += [Replacement(each, new.domain, "domain") for each in (old.domain, new.domain)]
+        domains += [ReplacedValue(each, new.domain, "domain") for each in (old.domain, new.domain)]
     settings = [
-        Replacement(old.timezone, new.timezone, "time zone"),
-        Replacement(old.origin, new.origin, "origin"),
+        ReplacedValue(old.timezone, new.timezone, "time zone"),
+        ReplacedValue(old.origin, new.origin, "origin"),
     ]
     return FormerValues(
         hosts={each.old: each for each in changed if each.old not in in_use},
@@ -80,16 +80,16 @@ def former_values(old: Mesh, new: Mesh) -> FormerValues:
     )
 
 
-def _node_addresses(old: Mesh, new: Mesh) -> Iterator[Replacement]:
+def _node_addresses(old: Mesh, new: Mesh) -> Iterator[ReplacedValue]:
     for name, now in new.nodes.items():
         if was := old.nodes.get(name) or old.nodes.get(now.was or ""):
-            yield Replacement(private_name(old, was.name), private_name(new, name), f"host name of {name}")
-            yield Replacement(was.address.lower(), now.address.lower(), f"address of {name}")
+            yield ReplacedValue(private_name(old, was.name), private_name(new, name), f"host name of {name}")
+            yield ReplacedValue(was.address.lower(), now.address.lower(), f"address of {name}")
             if was.public and now.public:
-                yield Replacement(was.public.lower(), now.public.lower(), f"public address of {name}")
+                yield ReplacedValue(was.public.lower(), now.public.lower(), f"public address of {name}")
 
 
-def _route_names(old: Mesh, new: Mesh) -> Iterator[Replacement]:
+def _route_names(old: Mesh, new: Mesh) -> Iterator[ReplacedValue]:
     for id_, now in new.assignments.items():
         was, module = old.assignments.get(id_), new.modules.get(now.module)
         if was is None or module is None:
@@ -97,6 +97,6 @@ def _route_names(old: Mesh, new: Mesh) -> Iterator[Replacement]:
         for key in (f"{each.name}.name" for each in module.requires.values() if each.contract == "route"):
             before, after = was.values.get(key), now.values.get(key)
             if isinstance(before, str) and isinstance(after, str):
-                yield Replacement(
+                yield ReplacedValue(
                     canonical_hostname(before), canonical_hostname(after), f"host name of {id_}"
                 )

@@ -12,11 +12,12 @@ from gitmesh.app.add.image_request import ImageOptions
 from gitmesh.app.add.image_revision import ExistingModule
 from gitmesh.app.checks.mesh_warnings import mesh_warnings
 from gitmesh.app.checks.plan import plan_revisions
+from gitmesh.app.edits.earlier_config import with_earlier_config
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.yaml.document import read
 from tests.cli.deployed_mesh import all_pins, deploy, edit, provider_of, run, valid_mesh, write
 from tests.cli.small_mesh import commit, write_mesh
-from tests.core.called_services import API, FILES, FRONT, ROUTED, caller, staging
+from tests.core.called_services import API, FILES, FRONT, FRONT_MODULE, ROUTED, caller, staging
 
 
 @pytest.fixture(autouse=True)
@@ -214,3 +215,16 @@ def test_image_options_still_revise_a_caller_after_the_rename():
     revised = shop.revise(ImageOptions(services=["wiki"]), None).files
     requires = read("", revised["modules/shop/module.yaml"])[0]["requires"]
     assert (requires["api"]["service"], "wiki" in requires) == ("backend", True)
+
+
+def test_rollback_of_a_caller_keeps_the_new_name():
+    deploy()
+    earlier = valid_mesh()
+    rename_api()
+    edit(FRONT_MODULE, ["containers", "web", "env", "NEW"], "yes")
+    deploy()
+    current = valid_mesh()
+    restored = with_earlier_config(current, earlier, current.mesh.assignments["front@athens"])
+    resolution, refusals = restored.resolve()
+    assert not refusals and "NEW" not in restored.mesh.modules["front"].containers["web"].env
+    assert resolution.bindings["front@athens", "api"].by == "backend@sparta"
