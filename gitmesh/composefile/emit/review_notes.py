@@ -7,7 +7,7 @@ costs a glance and a missing one can break the service. Questions never quote va
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
@@ -15,6 +15,7 @@ from gitmesh.composefile.analyse.addresses import service_words
 from gitmesh.composefile.analyse.analysis import Analysis
 from gitmesh.composefile.analyse.redis import RedisServer
 from gitmesh.composefile.analyse.servers import MYSQL, Server
+from gitmesh.composefile.common.grouping import group_by_key
 from gitmesh.composefile.common.ledger import Topic
 from gitmesh.composefile.common.previous_import import EXTENSION_KEY
 from gitmesh.composefile.common.services import is_store
@@ -26,6 +27,7 @@ from gitmesh.composefile.read.host_names import HostKind
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.credentials.words import (
     WORD_LISTS,
+    SecretOrigin,
     any_of,
     holds_public_name,
     last_word,
@@ -157,37 +159,53 @@ def _is_set_at_start(builder: ModuleBuilder, setting: _Setting) -> bool:
 
 
 def _note_lost_hostnames(builder: ModuleBuilder, settings: Sequence[_Setting]) -> None:
-    """Warn about container aliases that no longer resolve, listing the settings that use them."""
+    """Warn about written aliases that no longer resolve, and about derived names that settings still use."""
     analysis = builder.analysis
-    mentions: dict[str, list[_Setting]] = {}
-    for setting in settings:
-        for service in {analysis.hosts[host].service for host in analysis.hosts_in(setting.text)}:
-            mentions.setdefault(service, []).append(setting)
+    uses = _settings_by_host(analysis, [*settings, *_secret_settings(builder)])
+    has_peers = len(builder.containers) > 1
     for service, name in analysis.names.items():
         kept = dict.fromkeys((name, builder.container_of(service).get("hostname", name)))
-        lost = [each for each in analysis.aliases_of(service) if each not in kept]
-        derived = [each for each in lost if analysis.hosts[each].kind is not HostKind.WRITTEN]
-        if lost and name in builder.containers and (derived or len(builder.containers) > 1):
+        lost = [
+            host
+            for host in analysis.hosts_of(service)
+            if host not in kept
+            and (has_peers if analysis.hosts[host].kind is HostKind.WRITTEN else host in uses)
+        ]
+        if lost and name in builder.containers:
             now, old = (" or ".join(f"`{each}`" for each in names) for names in (kept, lost))
             why = (
                 f"other containers reach this service only as {now}, but an image or a stored setting may "
                 f"still use {old}"
             )
             why += f"; change such references to `{name}` when the mesh takes over"
-            named = rf"(?<![\w./-])(?:\w+://|-h|/dev/tcp/)?{any_of(lost)}(?![\w.-])"
-            found = [
-                each
-                for each in mentions.get(service, ())
-                if any(host in each.text for host in lost)
-                and re.search(named, each.text)
-                and (may_hold_host(each.variable) or any(host in each.text for host in derived))
-            ]
             builder.ledger.ask(
                 analysis.project.services[service].at,
                 service,
-                why + _review_suffix(found),
+                why + _review_suffix(each for host in lost for each in uses.get(host, ())),
                 topic=Topic.LOST_HOSTNAME,
             )
+
+
+def _secret_settings(builder: ModuleBuilder) -> Iterator[_Setting]:
+    """Yield the secrets that the user supplies, in which no host name is rewritten."""
+    for name, secret in builder.secrets.by_name.items():
+        if name in builder.secrets.used and secret.kind is SecretOrigin.HANDED:
+            yield _Setting("", f"the secret `{name}`", secret.content or secret.value)
+
+
+def _settings_by_host(analysis: Analysis, settings: Iterable[_Setting]) -> Mapping[str, Sequence[_Setting]]:
+    """Map each host name to the settings that may use it as a host."""
+
+    def is_used(host: str, setting: _Setting) -> bool:
+        # A written alias may also be the name of a user or a kind of database.
+        if analysis.hosts[host].kind is HostKind.WRITTEN and not may_hold_host(setting.variable):
+            return False
+        named = rf"(?<![\w./-])(?:\w*://|-h|/dev/tcp/)?{re.escape(host)}(?![\w-]|\.\w)"
+        return re.search(named, setting.text) is not None
+
+    return group_by_key(
+        (host, each) for each in settings for host in analysis.hosts_in(each.text) if is_used(host, each)
+    )
 
 
 def _note_shared_hostnames(builder: ModuleBuilder) -> None:

@@ -115,9 +115,10 @@ def put_previous_hostname(analysis: Analysis, service: str, container: Container
     aliases = [each for each in analysis.aliases_of(service) if _HOSTNAME.fullmatch(each)]
     derived = [each for each in aliases if analysis.hosts[each].kind is HostKind.DERIVED]
     # Any other dotted name is also public, and would bypass the route.
-    names = [each for each in aliases if "." not in each]
-    known = [each for each in names if each in re.findall(r"[\w.-]+", settings)] + derived
+    names = [each for each in aliases if "." not in each and each not in derived]
+    known = [each for each in names if each in re.findall(r"[\w.-]+", settings)]
     known += names if len(services) > 1 and is_store(services[service]) else ()
+    known += derived
     if was := entry_of(analysis.before, "containers", analysis.names[service]):
         old = was.get("hostname", "")
         is_taken = old in analysis.hosts and analysis.hosts[old].service != service

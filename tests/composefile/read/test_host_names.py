@@ -127,6 +127,14 @@ def test_possible_login_next_to_a_derived_name_stays_secret(tmp_path: Path) -> N
     done = draft_shop(tmp_path, {"env_file": ".env"}, __env="CONNECT=scott/tulip@shop-search-1:1521")
     assert b"tulip" not in format_document(done.module)
     assert done.module["containers"]["search"]["hostname"] == "shop-search-1"
+    taken = draft_shop(tmp_path, {"env_file": ".env"}, {"hostname": "finder"})
+    assert "the secret `connect`" in host_questions(taken)
+
+
+def test_rewritten_name_neither_displaces_an_alias_nor_needs_review(tmp_path: Path) -> None:
+    web = {"environment": {"SEARCH_HOST": "shop-search-1"}, "links": ["search:cache"]}
+    done = draft_shop(tmp_path, web, {"image": "memcached"})
+    assert done.module["containers"]["search"]["hostname"] == "cache" and not host_questions(done)
 
 
 @pytest.mark.parametrize(
