@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from gitmesh.app.demo.postgres import find_postgres
-from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.trust.secret import Secret
 from tests.host.backup.logged_server import next_second
@@ -29,6 +29,7 @@ from tests.world import NODES, World, git
 from tests.years import released_alerts
 from tests.years.released import (
     BACKUPS,
+    CALLER,
     CLUSTER,
     CONFIG,
     CONTINUOUS,
@@ -83,6 +84,17 @@ _FEED = (
     + "jobs:\n  tidy: {at: daily, like: app, command: [tidy]}\n"
 )
 """A shop without a directory, which can therefore have replicas."""
+_FRONT = f"""\
+module: front
+requires:
+  feed: {{module: http-service}}
+containers:
+  app:
+    image: registry.example.org/front:1.0@sha256:{"0" * 64}
+    env:
+      FEED_URL: '${{feed:url}}'
+      DEBUG: False
+"""
 _CANARY = """\
 from gitmesh.trust.keys import SealingKey, SigningKey
 from gitmesh.vault import store_update
@@ -151,6 +163,7 @@ def create_archives(revision: str) -> Iterator[Path]:
         with CopiedPostgres(folder / "model", *arguments, log=folder / "log"):  # its segments have only 1 MiB
             _add_shop(release)
             _add_feed_and_alerts(release)
+            _add_caller(release)
             _populate(release)
             release.run_python(released_alerts.__file__, hellas)
             _dump(hellas)
@@ -172,6 +185,7 @@ def _create_mesh(release: Release) -> None:
         world.write(f"assignments/{name}.yaml", text)
     world.write("modules/shop/module.yaml", _SHOP)
     world.write("modules/feed/module.yaml", _FEED)
+    world.edit("mesh.yaml", ["isolation"], "report")
     for key in ("origin", "mailbox"):
         world.edit("mesh.yaml", [key], world.origin)
     git(world.folder, "init", "-q", "--bare", "-b", "main", world.bare.name)
@@ -207,6 +221,15 @@ def _add_feed_and_alerts(release: Release) -> None:
     release.run("add", "alerts@athens", f"--secret=webhook={webhook}", *options, expect=(0, 1))
     for _ in ("lead", "replica"):
         release.deploy()
+
+
+def _add_caller(release: Release) -> None:
+    """Deploy a service that calls the feed, and whose variables have capitalised booleans."""
+    assignment = f"pins: {{feed: {LEAD}}}\nvalues: {{env.CACHE: True}}\n"
+    release.world.write("modules/front/module.yaml", _FRONT)
+    release.world.write(f"assignments/{node_of(CALLER)}/front.yaml", assignment)
+    release.commit("Call the feed")
+    release.deploy(rounds=2)
 
 
 def _populate(release: Release) -> None:

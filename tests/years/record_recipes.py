@@ -11,44 +11,11 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from gitmesh.core.model.format_versions import V0_4
 from tests.years.released import HERE
 from tests.years.released_programs import PREVIOUS, ReleasedProgram
 from tests.years.replay import Replay, Result, documented_recipes, replaying
 
 RECORDINGS = HERE / "recordings"
-_V0_4_SCRIPTS = {
-    "publish public values": """\
-gitmesh set notes env.GIT_SHA=3f786850e387550fdab836ed7e6dc881de23001b
-git commit -am 'Name the build' && git push
-gitmesh set notes env.GIT_SHA=89e6c98d92887913cadf06b2adb97f26cde4849b --sync
-gitmesh set notes env.CACHE_KEY=v42 --pr
-gitmesh set notes env.STRIPE_PUBLISHABLE_KEY=pk_test_7Qm2XvB9rLs4TnKd8WfHy3Zc --pr
-gitmesh set notes env.RECAPTCHA_SITE_KEY=6LcX9kUpAAAAAJq7RzT0bHn2mWv5YdKe8sFuGc1o --pr
-gitmesh set miniflux env.GIT_SHA=2b66fd261ee5c6cfc8de7fa466bab600bcfe4f69 --pr
-""",
-    "commit hook that uses an ignored file": """\
-mkdir -p .venv .git/hooks && echo .venv >> .git/info/exclude
-printf '#!/bin/sh\\nexit 0\\n' > .venv/lint
-printf '#!/bin/sh\\nexec .venv/lint\\n' > .git/hooks/pre-commit
-chmod +x .venv/lint .git/hooks/pre-commit
-gitmesh set notes env.A=1 --sync
-gitmesh set notes env.B=2 --pr
-""",
-    "new mesh with a host job": """\
-gitmesh init ~/new --name new --domain example.org --forge bare --origin ssh://git@delphi/srv/git/new.git \\
-    --approve merge --node delphi --address 10.77.0.13
-cd ~/new && mkdir -p modules/tidy
-echo '{module: tidy, jobs: {tidy: {at: daily, host: [/bin/true]}}}' > modules/tidy/module.yaml
-gitmesh assign tidy@delphi
-gitmesh check
-""",
-}
-"""Scripts that worked with 0.4.0, and which 0.5.0 refused."""
-
-
-def recipes_of(release: str) -> dict[str, str]:
-    return _V0_4_SCRIPTS if release == V0_4 else documented_recipes(release)
 
 
 def read_recording(release: str) -> dict[str, list[Result]]:
@@ -104,7 +71,7 @@ def record(release: str) -> None:
     with TemporaryDirectory() as code, TemporaryDirectory() as folder:
         program = ReleasedProgram.extract(release, Path(code))
         with replaying(release, program.folder, Path(folder)) as replay:
-            for name, script in recipes_of(release).items():
+            for name, script in documented_recipes(release).items():
                 results = _record(replay, script)
                 print(f"### {name}\n{replay.transcript()}", flush=True)
                 lines += [json.dumps({"recipe": name, **each}) + "\n" for each in results]

@@ -2,7 +2,8 @@
 
 Each mesh runs gitea with some data, and PostgreSQL is saved with `pg_dumpall`. From 0.4.0, it also has a
 stopped shop with staging and a preview. From 0.5.0, it has a replicated feed, and an alerts job that has
-reported the loss of sparta. `create_archives.py` adds a release.
+reported the loss of sparta. From 0.7.0, it has `isolation: report` and a caller of the feed.
+`create_archives.py` adds a release.
 
 From 0.3.0, a second archive in `backups/` has the same mesh after its first backup, with the storage. It is
 separate so that other tests need no storage server.
@@ -22,7 +23,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from gitmesh.core.model.format_versions import V0_3, V0_4, V0_5, can_read
+from gitmesh.core.model.format_versions import V0_3, V0_4, V0_5, V0_7, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.node.installation import read_installation
@@ -42,6 +43,9 @@ STAGING, PREVIEW, STOPPED = "shop-staging@athens", "shop-staging-pr-7@athens", "
 REPLICA_RELEASES = [each for each in RELEASES if can_read(each, V0_5)]
 LEAD, REPLICA = "feed@athens", "feed@sparta"
 """The copies of the module `feed`. Each stored its own ID in their database."""
+CALLER_RELEASES = [each for each in RELEASES if can_read(each, V0_7)]
+CALLER = "front@delphi"
+"""It calls the feed. Its variables `DEBUG: False` and `env.CACHE: True` were deployed in lower case."""
 CONTINUOUS = HERE / "continuous"
 CONTINUOUS_RELEASES = [each for each in RELEASES if (CONTINUOUS / f"{each}.tar.xz").exists()]
 LOGGED_ITEMS = ("in an earlier batch", "in the last batch", "one second later")

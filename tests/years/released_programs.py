@@ -16,6 +16,7 @@ REVISIONS = {
     "0.4.0": "987efe15",
     "0.5.0": "c2e109a3",
     "0.6.0": "e22999d1",
+    "0.7.0": "e445845a2",
 }
 PREVIOUS = list(REVISIONS)[-1]
 _NAMING_THE_CANARY = ("tests", "docs/development", "CONTRIBUTING.md")

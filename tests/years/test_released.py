@@ -51,6 +51,7 @@ from tests.years.operated_mesh import OperatedMesh, States
 from tests.years.released import (
     BACKUP_RELEASES,
     BACKUPS,
+    CALLER_RELEASES,
     CLUSTER,
     CONFIG,
     CONTINUOUS,
@@ -229,10 +230,15 @@ def run_upgrade(house: ReleasedMesh) -> dict[str, object]:
 @pytest.mark.in_process_git
 @pytest.mark.parametrize("release", STAGING_RELEASES)
 @pytest.mark.system(except_for=[STAGING_RELEASES[-1]])
-def test_upgrade_restarts_nothing_and_the_shop_is_then_operated(house: ReleasedMesh, tmp_path: Path) -> None:
+def test_upgrade_restarts_nothing_and_the_shop_is_then_operated(
+    house: ReleasedMesh, release: str, tmp_path: Path
+) -> None:
     world, containers = house.world, house.containers()
     result = run_upgrade(house)
-    assert (result["result"], result["files"]) == ("upgraded", ["mesh.yaml"])
+    converted = (
+        ["assignments/delphi/front.yaml", "modules/front/module.yaml"] if release in CALLER_RELEASES else []
+    )
+    assert (result["result"], result["files"]) == ("upgraded", sorted(["mesh.yaml", *converted]))
     assert json.loads(world.deployed()["record.json"])["gitmesh"] == __version__
     assert containers and house.containers() == containers
     house.see_through()

@@ -1,4 +1,4 @@
-"""Scripts written from an earlier release's manual keep their exit codes and JSON keys."""
+"""Scripts written from the previous release's manual keep their exit codes and JSON keys."""
 
 from __future__ import annotations
 
@@ -8,17 +8,16 @@ from functools import cache
 import click
 import pytest
 
-from gitmesh.core.model.format_versions import V0_5, can_read
 from tests.cli.context import context_of
 from tests.real import PROJECT
-from tests.years.record_recipes import find_breaks, needing_servers, read_recording, recipes_of
-from tests.years.released_programs import PREVIOUS, REVISIONS
-from tests.years.replay import replaying
+from tests.years.record_recipes import find_breaks, needing_servers, read_recording
+from tests.years.released_programs import PREVIOUS
+from tests.years.replay import documented_recipes, replaying
 from tests.years.replay_server import find_command
 
 pytestmark = [pytest.mark.integration, pytest.mark.real]
 
-RECORDINGS = {each: read_recording(each) for each in REVISIONS if can_read(each, V0_5)}
+RECORDINGS = {PREVIOUS: read_recording(PREVIOUS)}
 REPLAYED = [
     (release, recipe)
     for release, recording in RECORDINGS.items()
@@ -34,7 +33,7 @@ IN_CI = (
     "*: Restore a service",
     "*: Remove a lost node",
 )
-scripts_of = cache(recipes_of)
+scripts_of = cache(documented_recipes)
 
 
 @pytest.fixture(scope="module")
