@@ -345,6 +345,17 @@ def test_update_selects_the_tags_of_replaced_images_as_add_does(registry, tmp_pa
     assert update(world, "postgres")["changes"] == []
 
 
+def test_mesh_on_postgresql_17_stays_on_it(tmp_path):
+    world, (shipped,) = unpack(V0_7, tmp_path / "released"), bundled_images("postgres", V0_7)
+    upgrade(world)
+    prepare(world)
+    updated = update(world, "--bundled", "--yes")
+    assert updated["refusals"] == [] and not any("postgres" in each for each in updated["notes"])
+    checkout = open_mesh(world.mesh)
+    assert checkout.mesh.modules["postgres"].containers["postgres"].image == shipped.image
+    assert checkout.record.of("postgres@sparta").versions == {"postgres": "17"}
+
+
 def test_mesh_that_is_not_upgraded_gets_files_that_its_controller_can_read(tmp_path):
     world, main = unpack("0.1.0", tmp_path / "released"), "modules/mariadb/module.yaml"
     prepare(world)

@@ -36,6 +36,7 @@ OLD_VERSIONS = {
     "uptime-kuma": "2.5",
 }
 MIGRATING = [name for name in OLD_VERSIONS if name != "uptime-kuma"]
+DATABASE_TAG = "14-vectorchord0.4.3-pgvectors0.2.0"
 INSTANCE = "module: umami\nvalues: {web.name: visits.example.org}\npins: {database: postgres@sparta}\n"
 
 
@@ -91,7 +92,8 @@ def test_update_migrates_the_data_and_only_a_restore_undoes_it(world):
     modules = open_mesh(world.mesh).mesh.modules
     for name in OLD_VERSIONS:
         for line in bundled_images(name):
-            assert modules[name].containers[line.keys[1]].image.startswith(f"{line.repository}:{line.tag}@")
+            tag = DATABASE_TAG if (name, line.keys[1]) == ("immich", "database") else line.tag
+            assert modules[name].containers[line.keys[1]].image.startswith(f"{line.repository}:{tag}@")
     assert [name for name in OLD_VERSIONS if deployed(world, name)[1]] == MIGRATING
     for name in MIGRATING:
         refused = roll_back(world, f"{name} --yes", code=3)
