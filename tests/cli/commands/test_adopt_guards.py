@@ -23,7 +23,7 @@ pytestmark = pytest.mark.integration
 
 mesh = test_adopt_imported.mesh
 DATA = {**volume("db"), "Destination": "/var/lib/postgresql/data"}
-SERVER = container("db", "postgres:17", ["PG_MAJOR=17"], [DATA])
+SERVER = container("db", "postgres:18", ["PG_MAJOR=18"], [DATA])
 
 
 @pytest.fixture

@@ -271,7 +271,7 @@ def test_suggests_unassigning_server_adopted_alone(mesh):
     output = adopt_containers(
         mesh,
         container("web", "a/b:1", [], []),
-        container("db", "postgres:17", [], [data]),
+        container("db", "postgres:18", [], [data]),
         options=("--match", "wiki-db-1=postgres"),
     )
     assert "gitmesh remove postgres@athens" in output
