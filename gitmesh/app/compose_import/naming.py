@@ -9,19 +9,10 @@ from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.composefile.common.services import image_of, is_store
 from gitmesh.composefile.read.load import Project
+from gitmesh.core.adopt.project_names import without_generic_words
 from gitmesh.core.model.image_versions import repository
 from gitmesh.credentials.words import to_module_name
 from gitmesh.repo.git.path_grammar import IMPORT_RECORD
-
-_GENERIC_WORDS = frozenset((
-    "docker", "dockerfiles", "compose", "container", "containers", "podman", "stack",
-    "deploy", "deployment", "deployments", "install", "setup", "hosting", "infra", "ops",
-    "example", "examples", "sample", "samples", "basic", "simple", "minimal", "default", "standalone",
-    "prod", "production", "staging", "dev", "development", "local", "latest", "main", "master",
-    "debian", "ubuntu", "alpine", "apache", "fpm", "linux",
-    "app", "server", "src", "config", "contrib", "scripts", "self", "hosted", "selfhosted",
-))  # fmt: skip
-"""Words that describe a folder's purpose or an image's variant instead of an application."""
 
 
 def choose_module_name(checkout: Checkout, project: Project, arguments: ImportArguments) -> str:
@@ -39,7 +30,7 @@ def choose_module_name(checkout: Checkout, project: Project, arguments: ImportAr
     for name in (default, to_module_name(written.text) if written else default):
         if f"modules/{name}/{IMPORT_RECORD}" in checkout.files:
             return name
-    if not _without_generic_words(default):
+    if not without_generic_words(default):
         raise UsageError(
             f"the project's name `{default}` is too generic for a service and its public host name\n"
             f"choose another name, or pass --name {default} to keep it",
@@ -48,12 +39,8 @@ def choose_module_name(checkout: Checkout, project: Project, arguments: ImportAr
     return default
 
 
-def _without_generic_words(name: str) -> str:
-    return "-".join(each for each in name.split("-") if each not in _GENERIC_WORDS)
-
-
 def _application_name(project: Project) -> str:
     """Return a name from the first image that is neither a store nor an official image, or ""."""
     paths = [repository(image_of(each)) for each in project.services.values() if not is_store(each)]
     parts = (part for path in paths if "/library/" not in path for part in reversed(path.split("/")[1:]))
-    return next(filter(None, (_without_generic_words(to_module_name(each)) for each in parts)), "")
+    return next(filter(None, (without_generic_words(to_module_name(each)) for each in parts)), "")

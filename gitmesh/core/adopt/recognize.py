@@ -69,8 +69,11 @@ def _best_modules(mesh: Mesh, inspected: RunningContainer) -> list[Module]:
 
 def is_same_service(inspected: RunningContainer, module: str, container: str, image: str) -> bool:
     """Return whether the running container's Compose project, service and image match those given."""
-    is_named = _normalize_name(inspected.project) == module and has_service_name(inspected, container)
-    return is_named and repository(inspected.image) == repository(image)
+    return _normalize_name(inspected.project) == module and is_same_container(inspected, container, image)
+
+
+def is_same_container(inspected: RunningContainer, container: str, image: str) -> bool:
+    return has_service_name(inspected, container) and repository(inspected.image) == repository(image)
 
 
 def has_service_name(inspected: RunningContainer, container: str) -> bool:

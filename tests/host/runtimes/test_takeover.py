@@ -32,6 +32,7 @@ SAME = RunningContainer(name="old", engine="docker", image="docker.io/postgres:1
 OTHER = replace(SAME, image="example.org/other:1")
 DATA = {"/data": MountPoint(STORE.directories["data"].location)}
 PORT = {(5432, "tcp"): (PublishedPort(address="", port=31004),)}
+DB = STORE.containers["db"]
 COMPOSED = {"com.docker.compose.project": "store", "com.docker.compose.service": "db"}
 
 
@@ -57,6 +58,25 @@ def test_predecessor_causes_a_wait_with_takeover_command(stranger, tmp_path, mon
     assert not to_format1.failed_entries(found, [week])
     (wait,) = to_format1.waiting_entries(found, [hour], DECLARATION, [], 4600)
     assert "gitmesh pull --take-over old" in describe_wait(ID, wait.on, wait.requirement)
+
+
+def test_a_project_with_a_generic_name_precedes_the_service_that_has_its_containers(tmp_path, monkeypatch):
+    """The importer asks for another name, so the project's name cannot match the module's."""
+    application = replace(DECLARATION, assignments={ID: replace(STORE, provides={}, containers={"db": DB})})
+    generic = replace(SAME, labels=COMPOSED | {"com.docker.compose.project": "docker"})
+    (found,) = findings_with_container(generic, tmp_path, monkeypatch, application)
+    assert found.condition.reason is Reason.AWAITS_TAKE_OVER
+
+    named = replace(SAME, labels=COMPOSED | {"com.docker.compose.project": "shop"})
+    for stranger, spec in (
+        (named, application.assignments[ID]),
+        (generic, replace(application.assignments[ID], containers={"db": DB, "web": DB})),
+        (generic, replace(application.assignments[ID], provides={"store": ProvisionSpec("postgres")})),
+    ):
+        monkeypatch.setattr(foreign_containers, "list_local_containers", lambda one=stranger: (one,))
+        filled = fill(replace(DECLARATION, assignments={ID: spec}), VALUES).assignments[ID]
+        with RootDir(tmp_path) as root:
+            foreign_containers.ForeignContainers(root, "ours").check(filled, "db")
 
 
 def test_only_directories_of_this_container_are_expected(tmp_path, monkeypatch):

@@ -16,7 +16,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.adopt.inspect_output import MountPoint, RunningContainer, parse_inspect_output
-from gitmesh.core.adopt.recognize import has_service_name, is_same_service
+from gitmesh.core.adopt.project_names import is_generic_project
+from gitmesh.core.adopt.recognize import has_service_name, is_same_container, is_same_service
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.declaration import PublishSpec
 from gitmesh.core.model.ids import module_of
@@ -185,7 +186,10 @@ class ForeignContainers:
         imported Compose service and the container would start without its data.
         """
         for each in self._running:
-            if _would_abandon_data(filled, container, each) and each.id not in load_takeovers(self._root):
+            is_abandoned = self._precedes(filled, container, each) and _would_abandon_data(
+                filled, container, each
+            )
+            if is_abandoned and each.id not in load_takeovers(self._root):
                 raise ContainerError(
                     self._awaits_takeover_message(filled, container, each), Reason.AWAITS_TAKE_OVER
                 )
@@ -197,6 +201,21 @@ class ForeignContainers:
                     f"container, run: {self._full_takeover_command(filled, each)}",
                     Reason.PORT_TAKEN if is_clash else Reason.AWAITS_TAKE_OVER,
                 )
+
+    def _precedes(self, filled: FilledAssignment, container: str, foreign: RunningContainer) -> bool:
+        """Return whether `foreign` is the Compose service from which the container was imported.
+
+        A project with a generic name is imported under another one, so all its containers must match instead.
+        A provider's server would match the database of any such project.
+        """
+        images = {name: each.spec.image for name, each in filled.containers.items()}
+        if is_same_service(foreign, module_of(filled.id), container, images[container]):
+            return True
+        if filled.spec.provides or not is_generic_project(foreign.project):
+            return False
+        project = [each for each in self._running if each.project == foreign.project]
+        has_all = all(any(is_same_container(each, *own) for each in project) for own in images.items())
+        return has_all and is_same_container(foreign, container, images[container])
 
     def take_over(self, filled: FilledAssignment, container: str) -> None:
         """Permanently stop the containers that this container is allowed to replace, keeping their data.
@@ -314,13 +333,11 @@ def _is_port_clash(
 
 
 def _would_abandon_data(filled: FilledAssignment, container: str, foreign: RunningContainer) -> bool:
-    """Return whether `foreign` is the container's predecessor and its data would not be reused.
+    """Return whether the data of the container's predecessor `foreign` would not be reused.
 
     An assignment without directories counts as having data if it has a credential at a provider.
     """
     spec = filled.containers[container].spec
-    if not is_same_service(foreign, module_of(filled.id), container, spec.image):
-        return False
     ours = {each.location for each in filled.directories.values()}
     # A directory that only another container mounts is compared with that container's predecessor.
     mounted = [each.location for each in spec.mounts.values() if not each.read_only]
