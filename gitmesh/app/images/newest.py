@@ -10,7 +10,7 @@ from gitmesh.app.images.updates import ImageLookups, look_up_images, module_imag
 from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.catalogue.bundled import origin_of, releases
-from gitmesh.catalogue.bundled_images import bundled_images
+from gitmesh.catalogue.bundled_images import bundled_images, offered_image
 from gitmesh.images.update import ImageLine, ImageUpdate, TagLister, update_image
 
 _LISTING_SECONDS = 20
@@ -21,8 +21,9 @@ def images_as_bundled(checkout: Checkout, module: str) -> Iterator[ImageLine]:
     """Yield a module's images that are still those of this release, or of the one that it was copied from."""
     for line in module_images(checkout, [module]):
         origin = origin_of(checkout.files, line.file)
-        bundled = bundled_images(module) + (bundled_images(module, origin) if origin in releases() else [])
-        if line.versions and line.image in {each.image for each in bundled}:
+        offered = [offered_image(each, line.tag) or each for each in bundled_images(module)]
+        copied = bundled_images(module, origin) if origin in releases() else []
+        if line.versions and line.image in {each.image for each in (*offered, *copied)}:
             yield line
 
 
