@@ -7,17 +7,9 @@ from collections.abc import Container, Iterable
 from enum import StrEnum
 from functools import lru_cache
 from itertools import pairwise
-from pathlib import Path
-from typing import Any
 
-from gitmesh.repo.yaml.document import load_bundled
+from gitmesh.credentials.word_lists import WORD_LISTS
 
-# Every `gitmesh check` loads this file, and the strict reader would add a tenth to its run time.
-_DATA: Any = load_bundled((Path(__file__).parent / "words.yaml").read_text("utf-8"))
-WORD_LISTS = {key: frozenset(each) for key, each in _DATA.items() if isinstance(each, list)}
-"""The word lists in `words.yaml`."""
-NON_HTTP_PORTS = {int(number): name for number, name in _DATA["ports"].items()}
-"""Protocol names by well-known port."""
 URL_CREDENTIAL = r"""[^@/\s]+(?:@[^@/\s"',;?]*)*"""
 """A password in a URL. Clients treat the last `@` as its end."""
 BASIC_LOGIN = r"""(?i)basic[_-]?auth[ =]["']?(?P<user>[\w.@-]+):(?P<value>[^\s"',;]+)"""

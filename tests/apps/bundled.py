@@ -13,7 +13,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-from gitmesh.repo.yaml.document import load_bundled
+from gitmesh.repo.yaml.document import read
 from tests.apps.image import AppImage, load_images
 from tests.real import PROJECT
 
@@ -56,7 +56,7 @@ def module_folder(module: str) -> Path:
 
 @cache
 def read_module(module: str) -> dict[str, Any]:
-    return load_bundled((module_folder(module) / "module.yaml").read_text())
+    return read(module, (module_folder(module) / "module.yaml").read_bytes())[0]
 
 
 def select_images(module: str, upstream: bool = UPSTREAM) -> dict[str, AppImage | UpstreamImage]:

@@ -11,7 +11,8 @@ from gitmesh.core.adopt.environment import infer_values
 from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json, Mesh, Module
-from gitmesh.credentials.words import WORD_LISTS, holds_user, may_hold_host, names_host
+from gitmesh.credentials.word_lists import WORD_LISTS
+from gitmesh.credentials.words import holds_user, may_hold_host, names_host
 from gitmesh.images import facts_of
 
 _ROOT_PASSWORD_VARIABLES = ("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD")

@@ -18,16 +18,8 @@ from gitmesh.composefile.common.grouping import group_by_key
 from gitmesh.composefile.common.texts import replace_matches
 from gitmesh.composefile.common.value import END, UNSET, ComposeValue
 from gitmesh.core.model.reference import Ref, Text
-from gitmesh.credentials.words import (
-    NON_HTTP_PORTS,
-    WORD_LISTS,
-    holds_public_name,
-    holds_user,
-    is_secret,
-    last_word,
-    names_server,
-    words,
-)
+from gitmesh.credentials.word_lists import NON_HTTP_PORTS, WORD_LISTS
+from gitmesh.credentials.words import holds_public_name, holds_user, is_secret, last_word, names_server, words
 
 _MARK = f"{UNSET}[^{END}]*{END}"
 _HOST = rf"(?:[A-Za-z0-9_.<>-]|{_MARK})+"

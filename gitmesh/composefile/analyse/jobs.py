@@ -9,7 +9,8 @@ from gitmesh.composefile.analyse.proxy import proxy_settings
 from gitmesh.composefile.common.ledger import Ledger
 from gitmesh.composefile.common.services import image_of, is_store
 from gitmesh.composefile.common.value import ComposeValue, command_line, command_words
-from gitmesh.credentials.words import WORD_LISTS, is_worker, words
+from gitmesh.credentials.word_lists import WORD_LISTS
+from gitmesh.credentials.words import is_worker, words
 
 _EXITING_COMMAND = re.compile(
     r"(?:^|-c)\s*(?:\S*/)?(?:chown|chmod|mkdir|cp|touch|curl|wget|exit|mc (?:mb|anonymous|policy))\s"

@@ -13,7 +13,8 @@ from gitmesh.composefile.analyse import proxy
 from gitmesh.composefile.analyse.addresses import Ingress, service_words
 from gitmesh.composefile.common.quoting import redact_key
 from gitmesh.composefile.common.value import ComposeValue
-from gitmesh.credentials.words import NON_HTTP_PORTS, holds_public_name, is_port, is_worker, words
+from gitmesh.credentials.word_lists import NON_HTTP_PORTS
+from gitmesh.credentials.words import holds_public_name, is_port, is_worker, words
 
 _STANDARD_ENTRY_POINT = re.compile(r"(?i)(?<![\w-])(?:web|web-?secure|https?)(?![\w-])")
 _PRIVATE_DOMAIN = re.compile(

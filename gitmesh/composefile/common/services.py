@@ -7,7 +7,8 @@ from collections.abc import Iterable
 
 from gitmesh.composefile.common.requirement_names import first_free_name
 from gitmesh.composefile.common.value import ComposeValue, blank_unset
-from gitmesh.credentials.words import WORD_LISTS, to_module_name
+from gitmesh.credentials.word_lists import WORD_LISTS
+from gitmesh.credentials.words import to_module_name
 from gitmesh.images.registry import full_image_name
 
 IMAGE_NAME = re.compile(r"[][A-Za-z0-9_./:@-]+")

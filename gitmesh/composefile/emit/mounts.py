@@ -37,7 +37,8 @@ from gitmesh.core.model.image_versions import tag_of
 from gitmesh.core.model.mesh import ANYBODY, Json
 from gitmesh.core.model.paths import innermost_folder, is_at_or_below
 from gitmesh.core.model.reference import references
-from gitmesh.credentials.words import WORD_LISTS, is_cache, is_secret, to_module_name
+from gitmesh.credentials.word_lists import WORD_LISTS
+from gitmesh.credentials.words import is_cache, is_secret, to_module_name
 from gitmesh.images import unmounted_paths
 from gitmesh.repo.yaml.git_artifacts import conflict_line
 

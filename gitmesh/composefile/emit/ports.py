@@ -22,7 +22,7 @@ from gitmesh.composefile.common.services import is_store
 from gitmesh.composefile.common.value import UNSET, ComposeValue
 from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.core.model.mesh import Json
-from gitmesh.credentials.words import NON_HTTP_PORTS
+from gitmesh.credentials.word_lists import NON_HTTP_PORTS
 
 _MAX_LISTED = 20
 _DNS = "53"

@@ -25,8 +25,8 @@ from gitmesh.composefile.emit.rewrite import rename_hosts
 from gitmesh.composefile.emit.variables import image_variables
 from gitmesh.composefile.read.host_names import HostKind
 from gitmesh.core.model.paths import is_at_or_below
+from gitmesh.credentials.word_lists import WORD_LISTS
 from gitmesh.credentials.words import (
-    WORD_LISTS,
     SecretOrigin,
     any_of,
     holds_public_name,

@@ -18,7 +18,8 @@ from gitmesh.composefile.common.value import UNSET, ComposeValue
 from gitmesh.composefile.read.load import Project
 from gitmesh.composefile.read.long_forms import was_relative
 from gitmesh.composefile.read.mount_kinds import MountSource, classify_running_source, classify_source
-from gitmesh.credentials.words import WORD_LISTS, words
+from gitmesh.credentials.word_lists import WORD_LISTS
+from gitmesh.credentials.words import words
 
 _PERSISTENT = ("directory", "access")
 

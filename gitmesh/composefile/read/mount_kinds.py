@@ -9,7 +9,8 @@ from msgspec import Struct
 
 from gitmesh.composefile.common.value import UNSET, blank_unset
 from gitmesh.core.model.paths import is_at_or_below
-from gitmesh.credentials.words import WORD_LISTS, is_cache, words
+from gitmesh.credentials.word_lists import WORD_LISTS
+from gitmesh.credentials.words import is_cache, words
 
 CLOCK = ("/etc/localtime", "/etc/timezone")
 _SYSTEM = WORD_LISTS["system"]

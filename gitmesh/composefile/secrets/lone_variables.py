@@ -6,7 +6,8 @@ import re
 
 from gitmesh.composefile.secrets.suspected import SENSITIVE_WORDS, suspected_secrets
 from gitmesh.credentials.embedded import holds_password
-from gitmesh.credentials.words import WORD_LISTS, ends_as_secret, is_secret, last_word, random_words, words
+from gitmesh.credentials.word_lists import WORD_LISTS
+from gitmesh.credentials.words import ends_as_secret, is_secret, last_word, random_words, words
 
 _SWITCH = re.compile(r"(?i)|true|false|yes|no|on|off|none|null|[01]")
 _ORIGINS = re.compile(

@@ -10,7 +10,8 @@ import re
 from collections.abc import Collection, Iterator
 
 from gitmesh.composefile.common.value import UNSET
-from gitmesh.credentials.words import KEY_FILE, WORD_LISTS, is_secret, last_word, words
+from gitmesh.credentials.word_lists import WORD_LISTS
+from gitmesh.credentials.words import KEY_FILE, is_secret, last_word, words
 
 _SHORTEST = 4
 _SETTING = re.compile(

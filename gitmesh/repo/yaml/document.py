@@ -40,7 +40,7 @@ from gitmesh.repo.yaml.strict import (
 )
 from gitmesh.repo.yaml.validate import check
 
-__all__ = ["check", "load_bundled", "locate", "read"]
+__all__ = ["check", "locate", "read"]
 
 if TYPE_CHECKING:
     from gitmesh.repo.yaml.parse import Document, YamlNode, YamlProblem
@@ -68,13 +68,6 @@ def read(file: str, blob: bytes) -> tuple[Json, list[Refusal]]:
         return None, [_too_large_refusal(file, f"the file has more than {MAX_EVENTS:,} keys and values")]
     except fast_path.NeedsSlowReaderError:
         return _read_slowly(file, text)
-
-
-def load_bundled(text: str) -> Json:
-    """Return the value of YAML that ships with gitmesh, and is therefore valid."""
-    value, refusals = read("bundled file", text.encode())
-    assert not refusals
-    return value
 
 
 # --- slow reader ---

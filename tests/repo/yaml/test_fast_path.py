@@ -57,13 +57,13 @@ def test_disputed_syntax_is_refused(text):
 @pytest.mark.parametrize(
     "text",
     [
-        (PROJECT / "gitmesh/credentials/words.yaml").read_text(),
+        "a:\n  [b, c,\n   d]\n",
         "a: [no, on, y, =]\n",
         "a: 'it''s\n  indented'\n",
         json.dumps({"a": {"b": [1, "c"]}}, indent=2),
         "- {a: b}\n- [c]\n" * 1000,
     ],
-    ids=["word lists", "words of YAML 1.1", "folded quotes", "JSON", "many brackets"],
+    ids=["folded list", "words of YAML 1.1", "folded quotes", "JSON", "many brackets"],
 )
 def test_ordinary_files_are_read_fast(text):
     assert is_read_fast(text)
