@@ -39,7 +39,7 @@ def outdated_copy_warnings(before: Checkout, after: Checkout) -> list[Refusal]:
             found += _setting_warnings(after.mesh, former, path, blob)
         elif path.startswith("modules/"):
             _, made = former.update(blob.decode("latin-1"))
-            found += [_warning(At(path, shown=False), made, None)] if made else []
+            found += [_warning(At(path), made, None)] if made else []
     return found
 
 
@@ -79,7 +79,7 @@ def _setting_warnings(mesh: Mesh, former: FormerValues, path: str, blob: bytes) 
         if not (made := [each for _, replacements in updates for each in replacements]):
             continue
         if any(values.text(each) != each for each in items):
-            yield _warning(replace(at, shown=False), made, None)
+            yield _warning(at, made, None)
         else:
             updated = [each for each, _ in updates]
             written = updated[0] if isinstance(value, str) else _list_text(updated)
@@ -127,4 +127,5 @@ def _warning(at: At, made: Sequence[ReplacedValue], command: str | None) -> Refu
     kept = " and ".join(f"`{each.old}`, the former {each.meaning}" for each in distinct)
     new = " and ".join(f"`{each.new}`" for each in distinct)
     fix = Fix(f"unless that is intended, change it to {new}", command)
-    return Refusal(Code.NAME_WRITTEN_OUT, at.file, f"{place} keeps {kept}", at, answers=(fix,))
+    hidden = replace(at, shown=False)  # the rest of the line may be a credential, such as a webhook's path
+    return Refusal(Code.NAME_WRITTEN_OUT, at.file, f"{place} keeps {kept}", hidden, answers=(fix,))

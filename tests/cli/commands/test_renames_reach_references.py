@@ -228,3 +228,13 @@ def test_rollback_of_a_caller_keeps_the_new_name():
     resolution, refusals = restored.resolve()
     assert not refusals and "NEW" not in restored.mesh.modules["front"].containers["web"].env
     assert resolution.bindings["front@athens", "api"].by == "backend@sparta"
+
+
+@pytest.mark.rule("C10")
+@pytest.mark.parametrize("form", ["text", "json", "markdown"])
+def test_webhook_under_the_former_domain_is_not_shown(form):
+    edit("mesh.yaml", ["notify"], {"url": "https://ntfy.example.org/tulip"})
+    deploy()
+    edit("mesh.yaml", ["domain"], "example.net")
+    assert ("notify", "url") in [each.at.keys for each in outdated()]
+    assert "tulip" not in run("plan", "HEAD", "--format", form)
