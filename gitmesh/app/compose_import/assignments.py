@@ -8,7 +8,6 @@ from gitmesh.app.checks.git_hints import with_history
 from gitmesh.app.compose_import.drafting import supplied_secrets
 from gitmesh.app.edits.assignment_draft import (
     AssignmentDraft,
-    pin_current_providers,
     set_connection_limits,
     set_default_names,
 )
@@ -52,19 +51,11 @@ def assign_to_node(
     set_default_names(draft, f"{module}@{node}")
     if existing is None:
         set_connection_limits(draft, f"{module}@{node}")
-        pin_current_providers(draft, f"{module}@{node}")
-    elif new := _new_requirements(checkout, draft.checkout, module):
-        # A pin that the user removed stays removed.
-        pinned = AssignmentDraft(draft.checkout, draft.path, draft.blob)
-        pin_current_providers(pinned, existing.id)
-        current = pinned.after().mesh.assignments.get(existing.id, existing)
-        for name in sorted(new & current.pins.keys()):
-            draft.put(["pins", name], current.pins[name])
     return {draft.path: draft.blob}
 
 
 def _with_placeholder_digests(changes: dict[str, bytes | None], module: str) -> dict[str, bytes | None]:
-    """Add dummy digests to unpinned images, or the module would be refused and get no host name or pins."""
+    """Add dummy digests to unpinned images, or the module would be refused and get no host name."""
     path = f"modules/{module}/module.yaml"
     unpinned = re.compile(rb"(?m)^( +image: '?[\w./:-]+)('?)$")
     return changes | {path: unpinned.sub(rb"\1@sha256:" + b"0" * 64 + rb"\2", changes[path] or b"")}

@@ -19,7 +19,6 @@ from gitmesh.app.edits.assignment_draft import (
 from gitmesh.app.edits.connection_edits import split_entries
 from gitmesh.app.edits.data_notes import earlier_backup_notes
 from gitmesh.app.edits.file_headings import add_assignment_headings
-from gitmesh.app.edits.kept_providers import added_pin_notes, displaced_consumers, pin_displaced
 from gitmesh.app.edits.list_edits import put_list
 from gitmesh.app.edits.public_notes import public_change_notes
 from gitmesh.app.edits.repeated_settings import combine_settings
@@ -127,23 +126,7 @@ def assign_module(
     if options.replicas is not None:
         notes += public_change_notes(checkout, draft.after())
         notes += replica_warning_notes(draft.after(), id_)
-    edit = draft_edit(draft, id_, [*fresh_notes, *notes])
-    if module.provides and id_ not in checkout.mesh.assignments:
-        edit = _without_silent_switches(edit, draft.after())
-    return edit, fresh_notes
-
-
-def _without_silent_switches(edit: MeshEdit, after: Checkout) -> MeshEdit:
-    """Pin the deployed services that a new provider would displace. A refusal lets the operator choose."""
-    before = edit.checkout
-    switched = (
-        each
-        for each in displaced_consumers(before, after)
-        if not each.is_refused and each.requirement in before.record.of(each.consumer).providers
-    )
-    pins = pin_displaced(after, switched)
-    notes = added_pin_notes(before.mesh, after.with_files(pins).mesh) if pins else []
-    return replace(edit, changes={**edit.changes, **pins}, notes=[*edit.notes, *notes])
+    return draft_edit(draft, id_, [*fresh_notes, *notes]), fresh_notes
 
 
 def replica_warning_notes(after: Checkout, id_: str) -> list[str]:

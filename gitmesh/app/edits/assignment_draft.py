@@ -8,18 +8,16 @@ from pathlib import PurePosixPath
 from msgspec import Struct
 
 from gitmesh.app.edits.save_edits import MeshEdit, edit_errors
-from gitmesh.app.workspace.arguments import is_pinnable, require_assignment, require_module
+from gitmesh.app.workspace.arguments import require_assignment, require_module
 from gitmesh.app.workspace.bundled_jobs import gets_host_job_grant, gets_own_job_grant
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.data.orphans import orphans_of
 from gitmesh.core.model.connection_limit import limit_settings
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Json, Module
-from gitmesh.core.resolve.choose import follows_choose
 from gitmesh.core.resolve.connection_limits import initial_limit, limit_key
 from gitmesh.core.resolve.grants import HOST_JOB
 from gitmesh.core.resolve.hosted_connections import hosted_share
 from gitmesh.core.resolve.public_names import default_names
-from gitmesh.core.resolve.service_calls import SAME_PREVIEW
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import add, drop, put, put_below_headings, put_in_block
 
@@ -210,26 +208,6 @@ def set_connection_limits(draft: AssignmentDraft, id_: str) -> None:
         if limit and limit_key(binding) not in added.values:
             share = hosted_share(resolution.mesh, resolution.bindings, binding)
             draft.put(["values", limit_key(binding)], share or limit)
-
-
-def pin_current_providers(draft: AssignmentDraft, id_: str) -> None:
-    """Pin each requirement to its current provider (B4).
-
-    Requirements decided by a seat or by `choose` stay unpinned, so that they follow that shared setting.
-    So do automatic ones, which a pin would make mandatory.
-    """
-    resolution, _ = draft.after().resolve()
-    pins = {
-        name: binding.by
-        for (consumer, name), binding in resolution.bindings.items()
-        if consumer == id_
-        and is_pinnable(binding.requirement)
-        and not follows_choose(binding.rule)
-        and binding.rule != SAME_PREVIEW
-        and name not in binding.consumer.automatic
-    }
-    if pins:
-        draft.put_each("pins", pins)
 
 
 def spread_notes(draft: AssignmentDraft, id_: str) -> list[str]:

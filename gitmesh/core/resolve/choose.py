@@ -233,6 +233,16 @@ def _choose_by_rule(
     own = _local_providers(mesh, requirement, candidates.by_node.get(consumer.node, []), recorded)
     if len(own) == 1:
         return Choice(own[0], OWN_NODE)
+    shared = _choose_by_shared_rule(mesh, consumer, requirement, candidates)
+    # A second local provider must not send the consumer to another node, past the rule for local ones.
+    if recorded in own and isinstance(shared, Choice) and shared.provider not in own:
+        return Choice(recorded, RECORDED)
+    return shared
+
+
+def _choose_by_shared_rule(
+    mesh: Mesh, consumer: Assignment, requirement: Requirement, candidates: Candidates
+) -> Choice | Refusal | None:
     if mesh.choose and (by_label := _choose_by_label(mesh, consumer, requirement, candidates)):
         return by_label
     if len(candidates.able) == 1:

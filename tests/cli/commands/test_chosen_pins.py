@@ -62,10 +62,26 @@ def test_choose_moves_unpinned_services_and_names_the_others():
     [
         ("move gitea@sparta athens", "gitea@athens"),
         ("move gitea@sparta delphi", "gitea@delphi"),
-        ("assign reports@sparta", "gitea@sparta"),
     ],
 )
 def test_other_edits_do_not_hand_a_database_to_the_mesh_wide_choice(tmp_path, command, consumer):
+    deploy_beside_a_server_that_is_not_chosen(tmp_path)
+    output = run(*command.split())
+    assert all_pins() == {consumer: {"database": FIRST}}
+    assert f"{consumer}.database" in output
+    assert not valid_mesh().resolve()[0].record.transfers
+
+
+@pytest.mark.rule("G1")
+def test_second_local_provider_does_not_hand_a_database_to_the_mesh_wide_choice(tmp_path):
+    deploy_beside_a_server_that_is_not_chosen(tmp_path)
+    write({"assignments/sparta/reports.yaml": ""})
+    assert (provider_of("gitea@sparta", "database"), all_pins()) == (FIRST, {})
+    run("choose", "postgres-database", "reports@sparta")
+    assert provider_of("gitea@sparta", "database") == "reports@sparta"
+
+
+def deploy_beside_a_server_that_is_not_chosen(tmp_path):
     (tmp_path / "assignments/athens/gitea.yaml").unlink()
     write(SECOND_POSTGRES)
     write(
@@ -77,10 +93,6 @@ def test_other_edits_do_not_hand_a_database_to_the_mesh_wide_choice(tmp_path, co
     )
     run("choose", "postgres-database", SECOND)
     assign_beside_first_server()
-    output = run(*command.split())
-    assert all_pins() == {consumer: {"database": FIRST}}
-    assert f"{consumer}.database" in output
-    assert not valid_mesh().resolve()[0].record.transfers
 
 
 def test_moving_the_only_provider_pins_nothing():

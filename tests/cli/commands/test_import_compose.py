@@ -437,7 +437,6 @@ def test_reimport_keeps_assignment_and_adds_headings(mesh: Path, forge: Path) ->
     assert "      gitmesh assign" in import_compose(mesh, forge, "--node", "athens").output
     answers = ("--set", "colour=red", "--use", "smtp-password")
     gitmesh("assign", "forge", "athens", *answers, "--repo", mesh)
-    assert gitmesh("pin", "forge@athens", "database", "--unset", "--repo", mesh).exit_code == 0
     (forge / "compose.yaml").write_text(text.replace('"data:/data"', '"data:/data", "./more:/more"'))
     assert "      gitmesh assign" not in import_compose(mesh, forge, "--node", "athens", "--yes").output
     assert "database" not in open_mesh(mesh).mesh.assignments["forge@athens"].pins
