@@ -12,6 +12,7 @@ from enum import StrEnum
 from msgspec import Struct, ValidationError, convert
 from msgspec.structs import replace
 
+from gitmesh.core.model.database_images import database_from_image
 from gitmesh.core.model.image_check import ImageVerdict
 from gitmesh.core.model.image_overrides import overriding_keys, pin_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Node, Registry, image_architecture
@@ -338,6 +339,8 @@ def newer_tags(line: ImageLine, known: Sequence[str]) -> tuple[str, str]:
     supported = [each for each in known if not line.versions.ends_before(each)]
     routine, major = tags.newest(line.tag, supported, fixed), tags.newest(line.tag, supported, 0)
     # Upgrading an application must not replace its database with one that cannot read the data.
+    if line.is_sidecar and database_from_image(line.image):
+        return routine, routine
     if major != routine or line.is_sidecar:
         return routine, major
     return routine, _newest_release(line, known)

@@ -68,7 +68,8 @@ def test_note_ends_in_its_fix(name, origin, tag, running, command):
         ("umami", V0_7, "3.5.0"),
         ("pgadmin", V0_7, "9.19"),
         ("registry", V0_7, "3.1.4"),
-        ("redis", V0_7, "8.2.12"),
+        ("redis", V0_7, "8.2.11"),
+        ("redis", V0_7, "8.12.1"),
         ("ntfy", V0_7, "v2.40.0"),
         ("prometheus", V0_7, "v3.13.5"),
     ],
@@ -115,6 +116,8 @@ def test_immich_is_updated_without_its_database():
     running = {name: each.image for name, each in images.items()}
     assert old["database"] != new["database"]
     assert running == new | {"database": old["database"]}
+    later = [images["database"].tag.replace("14", each, 1) for each in ("16", "19")]
+    assert set(newer_tags(images["database"], later)) == {images["database"].tag}
     service = ServiceImages("immich@athens", "immich", running)
     assert superseded_images(files, [service], lambda _: []) == {service.id: ()}
 

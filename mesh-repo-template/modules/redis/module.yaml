@@ -7,7 +7,7 @@ requires:
 containers:
   redis:
     image: docker.io/library/redis:8.12.2@sha256:1a83f8503a70bf0197c8a1dbf96a12ade5954714e9170955cc6e9159431b7a71
-    versions: {from: '8.2.13', to: '8'}
+    versions: {from: '8.12.2', to: '8'}
     maintained: {'8.2': '2030-09-01'}
     upgrade: {minor: automatic}
     user: '999:999'
