@@ -88,8 +88,9 @@ def _is_harmless_options(value: str, plain: Collection[str]) -> bool:
 def _is_harmless_argument(name: str | None, argument: str | None, plain: Collection[str]) -> bool:
     if name is None or argument is None:
         return True
-    # Unlike a variable, an option for a user often takes `NAME:PASSWORD`.
-    may_be_login = ":" in argument and bool(words(name) & {"USER", "USERNAME", "LOGIN"})
+    # `NAME:PASSWORD` looks like `HOST:PORT`, so the host must be an address or a known name.
+    host, colon, _ = argument.rpartition(":")
+    may_be_login = bool(colon) and host not in plain and not re.fullmatch(r"[0-9.]*|localhost", host)
     is_simple = _IDENTIFIERS.fullmatch(argument) or _SETTING.fullmatch(argument)
     return (
         bool(is_simple)

@@ -47,6 +47,8 @@ def written(shop: Path) -> str:
         ("--auth=a.bc", True),
         ("--user ann:tulip", True),
         ("--user ann:1234", True),
+        ("--basicauth admin:48213", True),
+        ("--account=ann.lee:4711", True),
         ("--unlock tulip", True),
         ("--verbose -p 12345", True),
         ("--verbose -ptulip", True),
