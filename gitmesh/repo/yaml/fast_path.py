@@ -88,7 +88,7 @@ class _EventReader:
     """A builder of one document's value. It stops at the limits, so the parser never reads past them."""
 
     def __init__(self, text: str) -> None:
-        self.lines = text.split("\n")
+        self.lines = [*text.split("\n"), ""]  # libyaml puts the end of the file on a line of its own
         self.next_event: Callable[[], Any] = CParser(text).get_event
         self.events = _OUTER_EVENTS
 

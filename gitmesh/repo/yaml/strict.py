@@ -63,7 +63,7 @@ def holds_text(keys: tuple[str | int, ...]) -> bool:
     match keys:
         case ("containers" | "jobs", _, "when", _, *rest) | ("containers" | "jobs", _, *rest):
             return _holds_container_text(rest)
-        case ("provides", _, "serves", _) | ("provides", _, "provisioner", "command", _):
+        case ("provides", _, "provisioner", "command", _):
             return True
         case ("values" | "mesh", str(key)) | ("labels" | "environments", _, str(key)):
             return re.match(r"(?:[^.]+\.)?env\.", key) is not None

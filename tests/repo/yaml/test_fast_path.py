@@ -47,7 +47,7 @@ def assert_readers_agree(text: str) -> None:
     "text",
     [
         *("a: [::1]", "a: {b:}", "a: |\n \tb", "--- >\nb", 'a: "b”', "a: b\n\xa0c"),
-        *("a: 'it''s\nnot indented'\n", "a: [b,\nc]\n", "a:\n  b: [c,\n  d]\n"),
+        *("a: 'it''s\nnot indented'\n", "a: [b,\nc]\n", "a: {b: c, d", "a:\n  b: [c,\n  d]\n"),
     ],
 )
 def test_disputed_syntax_is_refused(text):

@@ -26,6 +26,7 @@ APP = ("containers", "app")
         ),
         ("values: {env.FLAG: True}", ("values", "env.FLAG"), "True"),
         ("labels: {eu: {app.env.FLAG: True}}", ("labels", "eu", "app.env.FLAG"), "True"),
+        ("provides: {store: {serves: {tls: True}}}", ("provides", "store", "serves", "tls"), True),
         ("shared: True", ("shared",), True),
         ("values: {web.disabled: True}", ("values", "web.disabled"), True),
         ("containers: {app: {tty: True}}", (*APP, "tty"), True),
@@ -61,7 +62,8 @@ def test_every_text_of_the_module_schema_keeps_its_spelling():
     schema = json.loads((asset("schemas") / "module.json").read_text())
     found = set(text_keys(schema, schema))
     assert (*APP[:1], "name", "when", "name", "env", "name") in found
-    assert {keys for keys in found if not holds_text(keys)} == set()
+    typed_by_a_contract = ("provides", "name", "serves", "name")
+    assert {keys for keys in found if not holds_text(keys)} == {typed_by_a_contract}
 
 
 @pytest.mark.parametrize(("old", "new"), [("True", True), ("true", "True"), ("False", "True")])
