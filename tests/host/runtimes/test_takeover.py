@@ -62,19 +62,23 @@ def test_predecessor_causes_a_wait_with_takeover_command(stranger, tmp_path, mon
 
 def test_a_project_with_a_generic_name_precedes_the_service_that_has_its_containers(tmp_path, monkeypatch):
     """The importer asks for another name, so the project's name cannot match the module's."""
-    application = replace(DECLARATION, assignments={ID: replace(STORE, provides={}, containers={"db": DB})})
-    generic = replace(SAME, labels=COMPOSED | {"com.docker.compose.project": "docker"})
-    (found,) = findings_with_container(generic, tmp_path, monkeypatch, application)
+    web = replace(DB, image=OTHER.image)
+    spec = replace(STORE, provides={}, containers={"db": DB, "web": web, "worker": web})
+    running = {
+        project: [
+            replace(each, labels={"com.docker.compose.project": project, "com.docker.compose.service": name})
+            for name, each in (("db", SAME), ("web", replace(OTHER, id="2")))
+        ]
+        for project in ("docker", "shop")
+    }
+    database, *others = running["docker"]
+    declared = replace(DECLARATION, assignments={ID: spec})
+    (found,) = findings_with_container(database, tmp_path, monkeypatch, declared, others)
     assert found.condition.reason is Reason.AWAITS_TAKE_OVER
 
-    named = replace(SAME, labels=COMPOSED | {"com.docker.compose.project": "shop"})
-    for stranger, spec in (
-        (named, application.assignments[ID]),
-        (generic, replace(application.assignments[ID], containers={"db": DB, "web": DB})),
-        (generic, replace(application.assignments[ID], provides={"store": ProvisionSpec("postgres")})),
-    ):
-        monkeypatch.setattr(foreign_containers, "list_local_containers", lambda one=stranger: (one,))
-        filled = fill(replace(DECLARATION, assignments={ID: spec}), VALUES).assignments[ID]
+    filled = fill(declared, VALUES).assignments[ID]
+    for unrelated in (running["shop"], [database]):
+        monkeypatch.setattr(foreign_containers, "list_local_containers", lambda found=unrelated: found)
         with RootDir(tmp_path) as root:
             foreign_containers.ForeignContainers(root, "ours").check(filled, "db")
 

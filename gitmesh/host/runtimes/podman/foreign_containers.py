@@ -23,6 +23,7 @@ from gitmesh.core.model.declaration import PublishSpec
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.paths import contains_any_path, is_at_or_below
+from gitmesh.credentials.word_lists import WORD_LISTS
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError, podman, run, systemctl
@@ -205,8 +206,8 @@ class ForeignContainers:
     def _precedes(self, filled: FilledAssignment, container: str, foreign: RunningContainer) -> bool:
         """Return whether `foreign` is the Compose service from which the container was imported.
 
-        A project with a generic name is imported under another one, so all its containers must match instead.
-        A provider's server would match the database of any such project.
+        A project with a generic name is imported under another one, so it must share an application's
+        container instead. A store or a provider's server would match that of any such project.
         """
         images = {name: each.spec.image for name, each in filled.containers.items()}
         if is_same_service(foreign, module_of(filled.id), container, images[container]):
@@ -214,8 +215,9 @@ class ForeignContainers:
         if filled.spec.provides or not is_generic_project(foreign.project):
             return False
         project = [each for each in self._running if each.project == foreign.project]
-        has_all = all(any(is_same_container(each, *own) for each in project) for own in images.items())
-        return has_all and is_same_container(foreign, container, images[container])
+        applications = (own for own in images.items() if not _is_store(own[1]))
+        shares_one = any(is_same_container(each, *own) for own in applications for each in project)
+        return shares_one and is_same_container(foreign, container, images[container])
 
     def take_over(self, filled: FilledAssignment, container: str) -> None:
         """Permanently stop the containers that this container is allowed to replace, keeping their data.
@@ -321,6 +323,10 @@ def _remove_container(engine: str, id_: str) -> None:
         if is_needed and run(engine, "update", "--restart=no", id_).returncode == 0:
             return
     run(engine, "rm", id_)
+
+
+def _is_store(image: str) -> bool:
+    return repository(image).rpartition("/")[2] in WORD_LISTS["stores"]
 
 
 def _is_port_clash(
