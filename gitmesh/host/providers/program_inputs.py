@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import re
 from base64 import b64decode
 from collections.abc import Mapping
 
 from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import AssignmentSpec, ConsumerSpec, Declaration, ProvisionSpec
+from gitmesh.core.model.program_inputs import mentioned_inputs
 from gitmesh.host.adapters.base import Consumer, RejectedError
 from gitmesh.host.node.consumers import ELSEWHERE, ProgramInputs, ServedRequirement, resource_key
 from gitmesh.host.providers.backends import plain_fields
 from gitmesh.host.providers.served_consumers import parameter_mark
-
-_MENTION = re.compile(r"""(?:/|["'](?=\w+["'])|\b(?=\w+/))(asks|serves)\b/?([\w-]*)""")
-"""A folder of inputs in a path or in quotes, and the start of a file's name. Prose does not match."""
 
 
 def with_declared_inputs(
@@ -108,19 +105,10 @@ def _input_files(values: ConsumerSpec | ProgramInputs) -> dict[str, object]:
 
 
 def _mentioned_inputs(spec: AssignmentSpec, provision: ProvisionSpec) -> tuple[str, ...]:
-    """Return the prefixes of the inputs that the command and its container's files mention.
-
-    A program that is neither a declared file nor a script in the command may read any input. Its
-    prefixes have no slash, unlike the folders that a program is known to read.
-    """
-    command, container = provision.options["command"], spec.containers.get(provision.options["in"])
+    container = spec.containers.get(provision.options["in"])
     files = container.files if container else {}
-    texts = [
-        *map(str, command),
-        *(b64decode(each.content or "").decode("latin-1") or str(each.text) for each in files.values()),
-    ]
-    return (
-        tuple(f"{folder}/{name}" for text in texts for folder, name in _MENTION.findall(text))
-        if any(word in files or " " in str(word) for word in command)
-        else ("asks", "serves")
-    )
+    texts = {
+        path: b64decode(each.content or "").decode("latin-1") or str(each.text)
+        for path, each in files.items()
+    }
+    return mentioned_inputs(provision.options["command"], texts)
