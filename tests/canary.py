@@ -106,7 +106,6 @@ PLANTED = {
         "test_no_refusal_of_its_line_sh",
         "test_one_for_many_is_warned_of",
         "test_what_is_handed_over_anew_",
-        "test_retired_forms_are_",
         "test_a_root_key_that_is_not_th",
         "test_a_root_file_that_is_broke",
     ),

@@ -45,18 +45,17 @@ class Exemption(Struct, frozen=True):
 
 
 class LintResult(Struct, frozen=True):
-    """Sorted refusals and warnings, and the exemptions of the given `kinds`."""
+    """Sorted refusals and warnings, and the exemptions."""
 
     refusals: tuple[Refusal, ...]
     counted: tuple[Exemption, ...]
     warnings: tuple[Refusal, ...] = ()
     """Suspicious findings that do not fail the lint."""
-    kinds: tuple[str, ...] = ("exceptions", "env-files")
 
     @property
     def counts(self) -> dict[str, int]:
         """Return the number of exemptions of each kind."""
-        return {kind: sum(each.kind == kind for each in self.counted) for kind in self.kinds}
+        return {kind: sum(each.kind == kind for each in self.counted) for kind in ("exceptions", "env-files")}
 
 
 def lint(

@@ -195,49 +195,14 @@ def test_secrets_that_operators_set_as_variables_are_counted_once(tmp_path: Path
     }
 
 
-def test_a_ratchet_and_its_flag_are_accepted_and_have_no_effect(tmp_path: Path) -> None:
+def test_a_ratchet_is_accepted_and_has_no_effect(tmp_path: Path) -> None:
     write_files(tmp_path, module(LISTED) | {RATCHET: "exceptions: 1\n"})
-    assert lint_refusals(tmp_path, "--update-ratchet", code=0) == []
+    assert lint_refusals(tmp_path, code=0) == []
     assert (tmp_path / RATCHET).read_text() == "exceptions: 1\n"
 
 
 def test_a_folder_without_definitions_is_not_called_clean(tmp_path: Path) -> None:
     assert "has no modules/" in run(write_files(tmp_path, {"README.md": ""}), code=2).output
-
-
-# --- retired forms -------------------------------------------------------------------------------------
-
-OLD = """\
-module: app
-settings: {workers: 2}
-requires: {machine: {host: machine}}
-containers:
-  app:
-    image: app
-    env:
-      NAME: '${machine:name} $${bound:x}'
-      DB: '${bound:database.host}:${port:http}'
-      DB_PASSWORD: GMCANARY-old
-      KEY_FILE: /run/key
-    mounts: {/data: /srv/app, /more: {from: ~/more}, /new: data}
-    volumes: ['/etc/app:/etc/app']
-"""
-PLACES = [(2, 1), (9, 12), (9, 35), (10, 20), (12, 21), (12, 45), (13, 15)]
-
-
-@pytest.mark.rule("A16")
-def test_retired_forms_are_found_in_a_file_that_does_not_load(tmp_path: Path) -> None:
-    write_files(tmp_path, {"modules/app/module.yaml": OLD})
-    output = run(tmp_path, "--retired", "--format", "json").output
-    assert "GMCANARY" not in output
-    counted = json.loads(output)["counted"]
-    assert [(each["at"]["line"], each["at"]["column"]) for each in counted] == PLACES
-    assert all(each["reason"] for each in counted)
-
-
-def test_retired_references_are_found_in_invalid_yaml(tmp_path: Path) -> None:
-    write_files(tmp_path, {"modules/app/module.yaml": "a: [\n  '${seat:mesh-vault}\n"})
-    assert "2:4: retired: ${seat:…}" in run(tmp_path, "--retired").output
 
 
 # --- output formats and shipped definitions ------------------------------------------------------------

@@ -168,9 +168,7 @@ def test_values_and_the_password_reach_the_program(data):
     assert (data / "seen").read_text() == "7:desk:8080"
 
 
-@pytest.mark.parametrize(
-    "arguments", [("--run-provisioner", "notes"), ("--value", "a=b"), (*RUN, "--retired")]
-)
+@pytest.mark.parametrize("arguments", [("--run-provisioner", "notes"), ("--value", "a=b")])
 def test_invalid_options_run_nothing(data, arguments):
     lint(catalogue(data), *arguments, code=2)
     assert not list(data.iterdir())

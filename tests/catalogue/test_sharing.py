@@ -238,7 +238,7 @@ def test_lint_warns_of_definitions_that_differ_from_bundled_ones(shop):
         contracts__smtp=SEARCH.replace("search", "smtp"),
         modules__postgres__module="module: postgres\n",
     )
-    found = lint_folder(shop, staged=False, retired=False)[0]
+    found = lint_folder(shop, staged=False)[0]
     clashes = {each.subject for each in found.warnings if each.code is Code.DEFINED_TWICE}
     assert clashes == {"contract smtp", "module postgres"} and not found.refusals
 

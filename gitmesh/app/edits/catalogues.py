@@ -21,7 +21,6 @@ from gitmesh.app.workspace.shipped import STARTER_APPLICATIONS, bundled_contract
 from gitmesh.catalogue.bundled import definitions, module_path, named_release, release_files
 from gitmesh.catalogue.lint import DEFINITIONS, LintResult
 from gitmesh.catalogue.lint import lint as linted
-from gitmesh.catalogue.retired import retired_uses
 from gitmesh.catalogue.selection import module_names, needed_contracts, providers_left_out, select_modules
 from gitmesh.catalogue.vendor import (
     CatalogueCommit,
@@ -78,18 +77,14 @@ class CatalogueChange(Struct, frozen=True):
     """The commit subject, if the command line does not say enough."""
 
 
-def lint_folder(
-    folder: Path | None, *, staged: bool, retired: bool
-) -> tuple[LintResult, Mapping[str, bytes]]:
-    """Return the lint result and the linted files. With `retired`, only look for retired syntax."""
+def lint_folder(folder: Path | None, *, staged: bool) -> tuple[LintResult, Mapping[str, bytes]]:
+    """Return the lint result and the linted files."""
     is_top = any(Path(each).exists() for each in DEFINITIONS)
     top = folder or (None if is_top else find_enclosing_mesh()) or Path()
     tree = open_staged(top) if staged else open_tree(top)
     named = (*tree.files, *(each.at.file for each in tree.refusals))
     if not any(each.startswith(DEFINITIONS) for each in named):
         raise UsageError(f"{top} has no modules/ and no contracts/", "gitmesh catalogue lint FOLDER")
-    if retired:
-        return LintResult((), retired_uses(tree.files), kinds=("retired",)), tree.files
     # A mesh resolves from its own commit alone, so only a catalogue can rely on the bundled contracts.
     files = tree.files if "mesh.yaml" in named else _with_bundled_contracts(tree.files)
     found = linted(files, tree.refusals, plaintext_password_warnings)

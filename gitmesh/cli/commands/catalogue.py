@@ -72,9 +72,6 @@ def catalogue() -> None:
 @click.argument("folder", required=False, type=click.Path(path_type=Path, exists=True, file_okay=False))
 @click.option("--staged", is_flag=True, help="Check the staged files, for use in a pre-commit hook.")
 @click.option(
-    "--retired", is_flag=True, help="Only list uses of retired syntax. Also works on invalid definitions."
-)
-@click.option(
     "--run-provisioner",
     "module",
     metavar="MODULE",
@@ -94,13 +91,11 @@ def catalogue() -> None:
     metavar="NAME=VALUE",
     help="With --run-provisioner, set a parameter or served field of the test consumer. Repeatable.",
 )
-@click.option("--update-ratchet", is_flag=True, hidden=True, expose_value=False, help="Has no effect.")
 @make_format_option("text", "json", "github", "markdown")
 def lint(
     folder: Path | None,
     *,
     staged: bool,
-    retired: bool,
     module: str | None,
     admin_file: Path | None,
     values: tuple[str, ...],
@@ -122,9 +117,7 @@ def lint(
     with report_errors_as(form):
         if module is None and (admin_file or values):
             raise UsageError("--admin-file and --value need --run-provisioner MODULE")
-        if module is not None and retired:
-            raise UsageError("--retired and --run-provisioner cannot be used together")
-    found, files = lint_folder(folder, staged=staged, retired=retired)
+    found, files = lint_folder(folder, staged=staged)
     steps: Sequence[TrialStep] = ()
     if module is not None and not found.refusals:
         from gitmesh.app.provisioner_trial.run import run_provisioners  # loads the node's code
