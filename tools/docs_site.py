@@ -15,7 +15,6 @@ _PROJECT = Path(__file__).resolve().parents[1]
 _CHANGELOG = "CHANGELOG.md"
 """The only page outside docs/. The site has it beside the index."""
 _LINK = re.compile(r"\[(?P<text>[^\[\]]+)\]\((?P<path>[^):#\s]+)(?:#[^)\s]*)?\)")
-_MOVED_PAGE = re.compile(r"^\| `docs/([\w/-]+\.md)` \| \[", re.MULTILINE)
 _EXCLUDE_FROM_SEARCH = "---\nsearch: {exclude: true}\n---\n"
 
 
@@ -58,19 +57,6 @@ def changelog_page(docs: Path) -> str:
     return _EXCLUDE_FROM_SEARCH + markdown.replace(f"]({docs.name}/", "](")
 
 
-def moved_pages(docs: Path) -> list[str]:
-    """Return the former paths in the compatibility page's table of moved pages."""
-    return _MOVED_PAGE.findall((docs / "reference/compatibility.md").read_text("utf-8"))
-
-
-def write_redirects(docs: Path) -> None:
-    """Redirect each moved page to that table, because some pages were split."""
-    for page in moved_pages(docs):
-        table = "../" * page.count("/") + "reference/compatibility.html#moved-pages"
-        redirect = f'<!doctype html><meta http-equiv="refresh" content="0; url={table}">\n'
-        (docs / page).with_suffix(".html").write_text(redirect, "utf-8")
-
-
 def main() -> None:
     docs, copy = _PROJECT / "docs", _PROJECT / "build/docs"
     shutil.rmtree(copy, ignore_errors=True)
@@ -81,7 +67,6 @@ def main() -> None:
             markdown = _EXCLUDE_FROM_SEARCH + markdown
         (copy / page.relative_to(docs)).write_text(markdown, "utf-8")
     (copy / _CHANGELOG).write_text(changelog_page(docs), "utf-8")
-    write_redirects(copy)
     navigation = read_navigation((copy / "README.md").read_text("utf-8"))
     config = {"INHERIT": "../mkdocs.yml", "nav": navigation}
     (copy.parent / "mkdocs.yml").write_text(json.dumps(config), "utf-8")

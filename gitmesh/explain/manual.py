@@ -22,10 +22,7 @@ CHANGELOG = "../CHANGELOG.md"
 """The path of the only page outside docs/."""
 _COMMAND_NAMES = ("logs", "overview", "rollback", "trust", "upgrade")
 """The pages that are named like a command. Their topics end in `GUIDE_SUFFIX`."""
-_MOVED_PAGES = ("compatibility", "moved-pages")
 
-_MOVED_ROW = re.compile(r"^\| `(docs/\S+)` \| \[[^\]]+\]\(([^)#]+)#?([^)]*)\)", re.MULTILINE)
-"""Matches a moved page's former path, and the path and anchor of the first page to read instead."""
 _INDEX_ENTRY = re.compile(r"- \[(?P<title>.+)\]\((?P<path>[\w./-]+\.md)\)")
 _CODE_BLOCK = r"^ *```.*?^ *```"
 _HEADING = re.compile(rf"{_CODE_BLOCK}|^(?P<level>#+) (?P<title>[^\n]+)", re.MULTILINE | re.DOTALL)
@@ -92,17 +89,11 @@ def topics() -> Mapping[str, HelpTopic]:
 
 
 def find_topic(word: str) -> tuple[HelpTopic, str] | None:
-    """Return the topic and section for `NAME[#SECTION]`, or for an earlier release's path or topic."""
+    """Return the topic and section for `NAME[#SECTION]`, where NAME may be a path in docs/."""
     page, _, section = word.partition("#")
     is_path = page.startswith("docs/")
     if topic := _topic_at(page.removeprefix("docs/")) if is_path else topics().get(page):
         return topic, section
-    name, table = _MOVED_PAGES
-    for old, successor, anchor in _MOVED_ROW.findall(topics()[name].sections()[table]):
-        if page == old:
-            return topics()[name], table
-        if posixpath.dirname(old) in ASSETS and page == _topic_name(old):
-            return topics()[_topic_name(successor)], section or anchor
     return None
 
 

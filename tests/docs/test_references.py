@@ -63,9 +63,7 @@ def unknown_rule_ids(_path, text):
     return [each for each in re.findall(r"(?<![\w+-])[A-GIST]\d{1,3}\b", brackets) if each not in _rules()]
 
 
-def missing_files(path, text):
-    if path.name == "compatibility.md":  # its table of moved pages starts each row with a former path
-        text = re.sub(r"(?m)^\| `docs/\S+`", "", text)
+def missing_files(_path, text):
     named = re.findall(r"(?<![\w/<>*.-])((?:\w+/)+[\w-]+\.py|\w+\.py(?=`)|docs/[\w/-]+\.md)\b", text)
     return [
         each
