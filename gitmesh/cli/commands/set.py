@@ -30,7 +30,6 @@ from gitmesh.text.safe import safe
 
 _FROM_FILE = "to load a .env file, pass --from-file FILE"
 _OPTION_NAME = re.compile("--[a-z][a-z-]{0,23}")
-_LATER_OPTIONS = ("--sync", "--no-sync", "--dry-run", "--yes", "-y", "--wait")
 
 
 class _TakesDashedValues(click.Command):
@@ -41,7 +40,6 @@ class _TakesDashedValues(click.Command):
         words = list(takewhile(lambda each: each != "--", args))
         if "-h" in words:
             return super().parse_args(ctx, ["--help"])
-        args = self._escape_later_option(ctx, args, words)
         end = args.index("--") if "--" in args else len(args)
         rest = super().parse_args(
             ctx, ["--yes" if each == "-y" else each for each in args[:end]] + args[end:]
@@ -58,6 +56,8 @@ class _TakesDashedValues(click.Command):
 
     def invoke(self, ctx: click.Context) -> Any:
         """List the settings if there is nothing to set. That is no edit, so it needs no plan or question."""
+        with report_errors_as(ctx.params["form"]):
+            _require_value(ctx.params)  # before --sync or --pr contacts the origin
         if ctx.params["words"] or ctx.params["from_file"]:
             return super().invoke(ctx)
         with report_errors_as(ctx.params["form"]):
@@ -68,18 +68,6 @@ class _TakesDashedValues(click.Command):
         for each in params:
             each.opts = [name for name in each.opts if name != "-y"]
         return params
-
-    def _escape_later_option(self, ctx: click.Context, args: list[str], words: list[str]) -> list[str]:
-        """Keep `KEY --sync` and the like working, which were values before they became options."""
-        later = [each for each in words if each.partition("=")[0] in _LATER_OPTIONS]
-        if len(later) != 1 or words != args or ctx.resilient_parsing:
-            return args
-        others = [each for each in args if each != later[0]]
-        given = self.make_parser(ctx).parse_args(list(others))[0]
-        keys = given.get("words")
-        is_lone_key = isinstance(keys, tuple) and len(keys) == 1 and "=" not in keys[0]
-        has_no_value = is_lone_key and not given.keys() & {"secret", "unset", "from_file"}
-        return [*others, "--", *later] if has_no_value else args
 
     def _check_dashed_values(self, ctx: click.Context, unescaped: list[str]) -> None:
         """Report values such as `--secert`. The released form `KEY VALUE` must still accept them."""
@@ -219,6 +207,17 @@ def set_value(
         if unset and (warning := ineffective_unset_warning(edit, words[0])):
             click.echo(warning, err=True)
         save_and_print(edit, form)
+
+
+def _require_value(params: Mapping[str, Any]) -> None:
+    """Raise `UsageError` for a KEY without a value. The error does not repeat it, as it may be a secret."""
+    words = params["words"]
+    is_lone_key = len(words) == 1 and "=" not in words[0] and not words[0].startswith("-")
+    if is_lone_key and not any(params.get(each) for each in ("unset", "secret", "from_file")):
+        raise UsageError(
+            f"KEY has no value\nif the value looks like an option, write KEY=VALUE\n{_FROM_FILE}",
+            "gitmesh set NAME KEY VALUE",
+        )
 
 
 def _open_owner(

@@ -233,7 +233,18 @@ def test_misspelt_option_is_not_a_value(mesh, typed, meant):
     assert [containers(mesh, node)[0].env["TZ"] for node in ("athens", "delphi")] == [typed] * 2
 
 
-@pytest.mark.parametrize("value", ["--prod", "--async", "--sync"])
+@pytest.mark.parametrize("option", ["--sync", "--no-sync", "--dry-run", "--yes", "-y"])
+def test_option_after_a_key_is_not_its_value(mesh, option):
+    before = file_contents(mesh)
+    done = gitmesh("set", "app@athens", "env.TZ", option)
+    assert done.exit_code == 2 and "KEY=VALUE" in done.stderr, done.output
+    assert file_contents(mesh) == before
+    set_value("app@athens", "env.TZ", "--", option)
+    set_value("app@delphi", f"env.TZ={option}")
+    assert [containers(mesh, node)[0].env["TZ"] for node in ("athens", "delphi")] == [option] * 2
+
+
+@pytest.mark.parametrize("value", ["--prod", "--async"])
 def test_released_form_accepts_values_that_resemble_options(mesh, value):
     done = gitmesh("set", "app@athens", "env.ARGS", value)
     assert done.exit_code == 0 and done.stderr
