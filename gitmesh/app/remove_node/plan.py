@@ -60,7 +60,6 @@ class DataLoss(Struct, frozen=True, kw_only=True):
 
     `empty` requirements start without data. `missing` ones have no backup, and wait for the operator.
     An `unchanged` service has been stopped since before its point. `queues` are the volumes of its own Redis.
-    `command` is always None, and remains for readers of the JSON.
     With `has_later_database`, `--latest-database` would lose fewer writes.
     """
 
@@ -72,7 +71,6 @@ class DataLoss(Struct, frozen=True, kw_only=True):
     empty: tuple[str, ...] = ()
     missing: tuple[str, ...] = ()
     unchanged: bool = False
-    command: str | None = None
     queues: tuple[str, ...] = ()
     data: tuple[DataOutcome, ...] = ()
     has_later_database: bool = False
