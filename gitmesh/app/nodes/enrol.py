@@ -37,6 +37,7 @@ from gitmesh.host.node.enrolment import (
 )
 from gitmesh.host.node.home import CACHE, HOME, DamagedStateError
 from gitmesh.host.node.installation import GIT_KEYS, Installation, NotEnrolledError, read_installation
+from gitmesh.host.node.old_settings import remove_obsolete_setting
 from gitmesh.host.node.outbox import send
 from gitmesh.host.node.own_keys import OwnKeyPairs, ensure_next_keys
 from gitmesh.host.node.programs import ContainerError, has_systemd
@@ -298,5 +299,6 @@ def reinstall_timer(root: Path) -> bool:
 
 def install_timer(root: Path) -> bool:
     """Write the pull service and timer, and return whether the timer was started."""
+    remove_obsolete_setting(root)
     install_units(root)
     return enable_units(root)

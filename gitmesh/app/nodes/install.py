@@ -21,8 +21,6 @@ from gitmesh.host.node.installation import NODE_FILE
 
 VENV = "/usr/local/lib/gitmesh"
 """The folder with a virtual environment for each installed build. Before 0.7.0, it was itself the only one.
-
-It is outside /opt/gitmesh, where nodes delete unused releases.
 """
 _INSTALLED_DIGEST = "installed.sha256"
 """An environment's file with the wheel's digest. Two builds can share a version number."""

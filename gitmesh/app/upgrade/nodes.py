@@ -24,7 +24,6 @@ from gitmesh.app.status.published import fetch_with_reports
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.condition import BACKUP_REASONS, Condition, Reason, Severity
 from gitmesh.host.node.home import SERVICE
-from gitmesh.host.node.settings import SETTINGS_FILE
 
 _SETTLE_SECONDS = 240
 """Longer than the grace periods after which a node reports a broken service or tunnel as failed."""
@@ -78,7 +77,6 @@ def inspect_node(checkout: Checkout, name: str, health: NodeHealth) -> Inspected
     """Survey the node over SSH, changing nothing."""
     route = route_in(checkout, name)
     extra_facts = (
-        f"grep -qs '^releases:' /{SETTINGS_FILE} && echo 'releases automatic'\n"
         # Only `start` writes this file. A repository that was set up manually may have custom hooks.
         f"test -e {SSH_CONFIG} && test -d {bare_repo(checkout.mesh.name)} && echo 'hooks installed'\n"
         f"{UFW_LACKS_IPV6_RULE} && echo 'ufw-ipv6 missing'\n"
@@ -111,11 +109,6 @@ def _find_obstacles(checkout: Checkout, name: str, survey: Survey, health: NodeH
             f"add `Host {name}` with the node's HostName to ~/.ssh/config",
         )
         return
-    if survey.one("releases"):
-        yield Obstacle(
-            "the node installs releases automatically, so it follows the version in mesh.yaml",
-            f"remove `releases` from /{SETTINGS_FILE} on the node, or see {_MANUAL_GUIDE}",
-        )
     if survey.all("gitmesh") and not survey.all("wheel"):
         yield Obstacle(
             f"{PROGRAM} was installed manually", f"run `rm {PROGRAM}` on the node, or see {_MANUAL_GUIDE}"

@@ -6,11 +6,10 @@ import json
 import sys
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
 
 import click
 
-from gitmesh import __version__
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.this_machine import pull_once, repin_root_hint, work_on_transfer
 from gitmesh.cli.node_options import require_linux, root_option
@@ -19,12 +18,8 @@ from gitmesh.cli.output import journal
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import Progress
 from gitmesh.cli.output.pull_output import FORMS, STALE, print_pull, save_metrics
-from gitmesh.host.node.home import DamagedStateError
 from gitmesh.text.safe import safe
 from gitmesh.trust.errors import VerificationError
-
-if TYPE_CHECKING:
-    from gitmesh.host.pull.pull_result import PullResult
 
 
 @click.command(epilog="Example: gitmesh pull --format json")
@@ -92,10 +87,7 @@ def pull(
         with report_errors_as(form):
             _upgrade(root, upgraded, form)
         return
-    code = print_pull(root, result, form, now, verbose=verbose)
-    if result.gitmesh not in (None, __version__):
-        _switch_release(root, result, now)
-    sys.exit(code)
+    sys.exit(print_pull(root, result, form, now, verbose=verbose))
 
 
 def _upgrade(root: Path, name: str, form: str) -> None:
@@ -112,20 +104,6 @@ def _upgrade(root: Path, name: str, form: str) -> None:
         )
     else:
         click.echo(f"the data of {id_} is upgraded; the service starts within the next few pulls")
-
-
-def _switch_release(root: Path, result: PullResult, now: int) -> None:
-    """Switch future pulls to the gitmesh release that the deployment specifies. Exit with 1 on failure."""
-    from gitmesh.host.pull.release import switch_release
-    from gitmesh.host.pull.release_install import BrokenReleaseError
-
-    # Standard error reaches the journal without corrupting JSON output.
-    try:
-        for message in switch_release(root, result.gitmesh, result.seq, now):
-            click.echo(journal.journal_line(journal.NOTICE, message), err=True)
-    except (BrokenReleaseError, DamagedStateError) as error:
-        click.echo(journal.journal_line(journal.ERROR, f"gitmesh {result.gitmesh}: {error}"), err=True)
-        sys.exit(1)
 
 
 class NothingAcceptedError(CommandError):

@@ -20,7 +20,6 @@ from gitmesh.host.node.installation import read_installation
 from gitmesh.host.node.memory import is_in_memory
 from gitmesh.host.node.policy import read_policy
 from gitmesh.host.node.settings import read_settings
-from gitmesh.host.pull.release import release_problems
 from gitmesh.host.pull.rename import current_node_name, other_name_hint
 from gitmesh.host.pull.trust_state import trusted_root
 from gitmesh.host.runtimes.base import SECRETS
@@ -207,14 +206,11 @@ def check_release(context: DoctorContext) -> Iterator[Finding]:
     """Check that the running gitmesh version is the declared version."""
     declaration = context.declaration()
     wanted = None if declaration is None else declaration.gitmesh
-    with RootDir(context.root) as files:
-        failed, remarks = release_problems(files, wanted)
-    for each in failed:
-        yield problem_finding("release", each.message)
-    for remark in remarks:
-        yield warning_finding("release", remark)
     if wanted in (None, __version__):
         yield ok("release", f"gitmesh {__version__}{'' if wanted is None else ', as declared'}")
+    else:
+        message = f"gitmesh {wanted} is declared, but {__version__} is running"
+        yield warning_finding("release", message, "gitmesh upgrade  # in the mesh repository")
 
 
 def check_vault(context: DoctorContext) -> Iterator[Finding]:

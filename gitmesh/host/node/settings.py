@@ -1,8 +1,6 @@
 """Local node settings, which are not stored in git: `/etc/gitmesh/settings.yaml`.
 
 ```yaml
-releases: pip                       # the source of gitmesh releases: the local pip configuration, or a
-                                    # folder of wheels (/srv/gitmesh); if unset, no release is installed
 metrics: /srv/textfile/gitmesh.prom # for node_exporter; `off` writes none
 last-lines: off                     # omit the last output of failed containers from reports
 ```
@@ -17,17 +15,18 @@ from msgspec import Struct
 from gitmesh.host.node.home import ETC, DamagedStateError
 
 SETTINGS_FILE = f"{ETC}/settings.yaml"
-PIP, OFF = "pip", "off"
-_KEYS = {"releases": PIP, "metrics": OFF, "last-lines": OFF}
+OFF = "off"
+_KEYS = {"metrics": OFF, "last-lines": OFF}
 """Each setting with the keyword that it accepts."""
-_PATHS = ("releases", "metrics")
+_PATHS = ("metrics",)
 """The settings that also accept an absolute path."""
+OBSOLETE_KEY = "releases"
+"""The source of automatic upgrades in earlier releases. It is ignored until `old_settings` removes it."""
 
 
 class Settings(Struct, frozen=True):
     """The node's local settings; None means unset. Paths are absolute and ignore `--root`."""
 
-    releases: str | None = None
     metrics: str | None = None
     last_lines: str | None = None
 
@@ -42,6 +41,8 @@ def read_settings(root: Path) -> Settings:
     from gitmesh.repo.yaml import document  # lazy: most nodes have no settings
 
     value, refusals = document.read(str(path), blob)
+    if isinstance(value, dict):
+        value = {key: setting for key, setting in value.items() if key != OBSOLETE_KEY}
     if refusals or not isinstance(value, dict) or not value.keys() <= _KEYS.keys():
         raise _invalid_settings_error(path, f"expected only the optional keys {', '.join(_KEYS)}")
     for key, setting in value.items():

@@ -106,7 +106,6 @@ def is_idle(node: LocalNode, newest: OpenedBundle, result: PullResult, before: W
     stopped = {each.assignment for each in result.stands if each.way is RunState.STOPPED}
     return not (
         (result.remotes is not None and result.remotes.problem is not None)
-        or result.gitmesh not in (None, __version__)
         # A repaired drift is only reported for a while and needs no work.
         or any(each.way not in (RunState.DRIFTED, RunState.STOPPED) for each in result.stands)
         or newest.verified.deploy.rollout is not None

@@ -89,7 +89,7 @@ def test_unreachable_node_holds_back_only_the_vault_and_the_format(old: OldMesh)
     assert old.installed == ["sparta", "delphi"]
 
 
-@pytest.mark.parametrize("fact", ["root", "node", "releases", "gitmesh"])
+@pytest.mark.parametrize("fact", ["root", "node", "gitmesh"])
 @pytest.mark.system(except_for=["root", "node"])
 def test_foreign_machine_or_installation_is_not_touched(old: OldMesh, fact: str) -> None:
     old.facts["athens"][fact] = ["other"]

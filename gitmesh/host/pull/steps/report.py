@@ -121,7 +121,10 @@ def _add_work(
     """Add the results of steps 3 to 6 to `result`, and return their waits and failures."""
     declaration = work.admitted.bundle.declaration
     _add_step_results(node, result, work)
-    found = [*_collect_findings(node, work, surroundings), *_check_release(node, result, declaration.gitmesh)]
+    found = list(_collect_findings(node, work, surroundings))
+    result.gitmesh = declaration.gitmesh
+    if declaration.gitmesh not in (None, __version__):
+        result.remarks.append(f"gitmesh {declaration.gitmesh} is declared, but {__version__} is running")
     follow_image_check(node, result, is_enabled=declaration.check_images)
     return found
 
@@ -259,18 +262,6 @@ def _collect_findings(
     errors = [error for step in (work.filled, work.applied, work.provided) for error in step.notes.failed]
     errors += conditions.container_errors(summary)
     return conditions.merge_errors(declaration, found, errors, summary.paused)
-
-
-def _check_release(node: LocalNode, result: PullResult, wanted: str | None) -> list[PullFinding]:
-    """Store the `wanted` gitmesh version in `result`, and return any earlier failure to switch to it."""
-    result.gitmesh = wanted
-    if wanted in (None, __version__):
-        return []
-    from gitmesh.host.pull.release import release_problems  # lazy: rarely needed
-
-    failed, remarks = release_problems(node.root, wanted)
-    result.remarks += remarks
-    return conditions.node_findings(node.name, failed)
 
 
 def _add_findings(
