@@ -124,7 +124,7 @@ def test_edits_write_the_same_files_as_the_commands(mesh: Path, capfd: pytest.Ca
         "pin umami@athens database postgres@delphi",
         "move umami@athens sparta",
         "set gitea@athens web.name --unset",
-        "unassign redis sparta",
+        "remove redis@sparta",
     ):
         assert CliRunner().invoke(cli, [*line.split(), "--repo", str(mesh)]).exit_code == 0
     assert staged_diff(mesh) == written

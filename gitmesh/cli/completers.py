@@ -79,12 +79,6 @@ def assigned_modules(mesh: Mesh, _: click.Context) -> Iterable[str]:
 
 
 @_completer
-def assigned_nodes(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
-    """Complete the nodes to which the typed module is assigned."""
-    return (each.node for each in mesh.assignments.values() if each.module == ctx.params["module"])
-
-
-@_completer
 def assignments(mesh: Mesh, _: click.Context) -> Iterable[str]:
     return mesh.assignments
 

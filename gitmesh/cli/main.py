@@ -53,7 +53,6 @@ COMMANDS = {
     "Configure services": {
         "assign": "gitmesh.cli.commands.assign:assign",
         "remove": "gitmesh.cli.commands.remove:remove",
-        "unassign": "gitmesh.cli.commands.unassign:unassign",
         "set": "gitmesh.cli.commands.set:set_value",
         "pin": "gitmesh.cli.commands.pin:pin",
         "choose": "gitmesh.cli.commands.choose:choose",
@@ -282,6 +281,7 @@ HINTS: dict[str, Sequence[tuple[str, str]]] = {
     "ssh": [_SHELL],
     "stats": [("to show CPU, memory and database connections", "gitmesh top")],
     "tunnel": _FORWARD,
+    "unassign": [_REMOVE],
     "uninstall": [_REMOVE, ("to uninstall gitmesh, run on the node", "gitmesh leave")],
     "unpause": [("to end a pause", "gitmesh resume NAME")],
     "up": _DEPLOY,
@@ -295,7 +295,7 @@ HINTS: dict[str, Sequence[tuple[str, str]]] = {
 """Tasks and how to do them, for command names from other tools. The closest spelling would mislead."""
 
 DESTRUCTIVE = frozenset(
-    {"leave", "purge", "remove", "revoke", "unassign"}
+    {"leave", "purge", "remove", "revoke"}
     | {"move", "recover", "replace", "restart", "restore", "rollback", "rotate", "stop"}
 )
 """The commands and subcommands that delete, replace or interrupt something, and are never a guess."""
@@ -408,8 +408,6 @@ class Commands(click.Group):
             rows = []
             for name in commands:
                 command = self.get_command(ctx, name)
-                if command and command.hidden:
-                    continue
                 # No limit: a narrow terminal wraps the summary instead of truncating it.
                 rows.append((name.ljust(width), command.get_short_help_str(sys.maxsize) if command else ""))
             with formatter.section(title):

@@ -111,7 +111,7 @@ class Site:
         for module in modules:
             for each in _list_spreads(module):
                 self.sh(f"rm -rf spreads/{each}.yaml modules/{each}")
-            self.sh(f"gitmesh unassign {module} {NODE} --yes && rm -r modules/{module}")
+            self.sh(f"gitmesh remove {module}@{NODE} --yes && rm -r modules/{module}")
         self.deploy(f"Remove {', '.join(modules)}")
         if orphans := " ".join(re.findall(r"(?m)^(o\d+) ", self.sh("git fetch -q && gitmesh purge"))):
             self.sh(f"gitmesh purge {orphans} --yes")

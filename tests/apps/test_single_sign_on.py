@@ -331,7 +331,7 @@ def test_external_provider_serves_applications_and_routes(site: Site) -> None:
         gitmesh pin board@{NODE} web-sign-in sso-external@{NODE}
         gitmesh pin miniflux@{SECOND_NODE} sso sso-external@{NODE}
         rm -rf rotations.d  # a shared client has no secrets of its own to rotate
-        gitmesh unassign sso {NODE} --yes
+        gitmesh remove sso@{NODE} --yes
         gitmesh assign gitea {NODE} --use sso
         gitmesh set board@{NODE} web.groups '[timelords]'
         gitmesh set miniflux sso.client-id={sso_external.MINIFLUX_CLIENT}

@@ -478,6 +478,6 @@ def test_a_purge_of_an_assignment_names_its_orphans(tmp_path):
     world = World.begin(tmp_path)
     gitmesh("assign", "redis", "athens", "--repo", world.mesh)
     deploy(world)
-    gitmesh("unassign", "gitea", "athens", "--repo", world.mesh)
+    gitmesh("remove", "gitea@athens", "--repo", world.mesh)
     deploy(world)
     assert "o2 (gitea@athens.data)" in gitmesh("purge", "gitea@athens", "--repo", world.mesh).output

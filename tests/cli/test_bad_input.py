@@ -366,7 +366,7 @@ def test_a_fifo_is_not_waited_for(tmp_path: Path, capsys: pytest.CaptureFixture[
     assert "refused[file-kind]: nodes/athens.yaml" in done.output
 
 
-@pytest.mark.parametrize("command", ["pin", "set", "assign", "unassign", "status", "genesis"])
+@pytest.mark.parametrize("command", ["pin", "set", "assign", "remove", "status", "genesis"])
 def test_other_commands_report_missing_mesh(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], command: str
 ) -> None:
@@ -374,7 +374,7 @@ def test_other_commands_report_missing_mesh(
         "pin": ["gitea@athens", "database", "x@y"],
         "set": ["gitea@athens", "workers", "4"],
         "assign": ["gitea", "athens"],
-        "unassign": ["gitea", "athens"],
+        "remove": ["gitea@athens"],
         "status": [],
         "genesis": ["--root", str(tmp_path / "node")],
     }[command]

@@ -15,7 +15,7 @@ from tests.cli.small_mesh import commit, write_mesh
         "set gitea@athens title Forge",
         "pin gitea@athens database postgres@sparta",
         "move gitea@athens delphi",
-        "unassign gitea athens",
+        "remove gitea@athens",
     ],
 )
 def test_unchanged_files_are_parsed_once(command, tmp_path, monkeypatch) -> None:

@@ -15,8 +15,6 @@ from tests.cli.test_help_examples import TOP_COMMANDS, command_names, find_comma
 from tests.docs.test_mentioned_commands import command_error
 from tests.real import PROJECT
 
-ALIASES = ("unassign",)
-
 
 def gitmesh(*words: str) -> Result:
     # Click uses 78 columns of an 80-column terminal.
@@ -29,7 +27,7 @@ def test_summary_is_complete_on_one_line_at_80_columns(name: str) -> None:
     summary = inspect.cleandoc(find_command(name.split())[0].help or "").partition("\n\n")[0]
     assert len(summary) <= 55 and summary.endswith(".")
     page = gitmesh("help", "--all", *parent).output
-    assert ([last, summary] in [line.split(None, 1) for line in page.splitlines()]) == (name not in ALIASES)
+    assert [last, summary] in [line.split(None, 1) for line in page.splitlines()]
 
 
 def test_default_help_lists_the_everyday_commands() -> None:
@@ -99,8 +97,7 @@ def test_brief_help_of_set_shows_a_variable_and_a_secret() -> None:
 
 
 def test_completion_offers_every_command() -> None:
-    taught = [name for name in TOP_COMMANDS if name not in ALIASES]
-    assert [each.value for each in cli.shell_complete(click.Context(cli), "")] == taught
+    assert [each.value for each in cli.shell_complete(click.Context(cli), "")] == list(TOP_COMMANDS)
 
 
 def test_everyday_commands_are_listed_first() -> None:

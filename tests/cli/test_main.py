@@ -47,7 +47,7 @@ def test_the_full_help_lists_every_command() -> None:
     assert done.exit_code == 0
     for title, commands in COMMANDS.items():
         assert f"{title}:" in done.output
-        assert all((f"\n  {name} " in done.output) == (name != "unassign") for name in commands)
+        assert all(f"\n  {name} " in done.output for name in commands)
     assert "75 stale" in done.output
 
 
@@ -59,7 +59,7 @@ def test_an_unknown_command_names_the_nearest() -> None:
     done = run("chekc")
     assert done.returncode == 2
     assert done.stderr == "error: unknown command `chekc`; did you mean `check`?\n  try: gitmesh help --all\n"
-    assert "gitmesh remove NAME" in run("delete").stderr
+    assert all("gitmesh remove NAME" in run(each).stderr for each in ("delete", "unassign"))
 
 
 def test_starting_imports_little() -> None:

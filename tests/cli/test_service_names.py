@@ -24,7 +24,6 @@ TWICE = FILES | SECOND_POSTGRES | {"assignments/delphi/gitea.yaml": "values: {we
 COMMANDS = [
     ("assign {} --set workers=3", "gitea@athens"),
     ("remove {}", "gitea@athens"),
-    ("unassign {}", "gitea@athens"),
     ("set {} workers=3", "gitea@athens"),
     ("pin {} database postgres@sparta", "gitea@athens"),
     ("pin gitea@athens database postgres@sparta --also {}.spare", "gitea@athens"),

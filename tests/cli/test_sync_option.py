@@ -89,7 +89,7 @@ def test_other_commits_and_branches_are_not_pushed(clone: Path) -> None:
     assert not pushed(clone) and not git(clone, "status", "-s")
 
 
-@pytest.mark.parametrize("command", [SET, "move gitea@athens delphi", "unassign gitea athens"])
+@pytest.mark.parametrize("command", [SET, "move gitea@athens delphi", "remove gitea@athens"])
 def test_a_command_can_be_repeated_with_sync(clone: Path, command: str) -> None:
     run(command)
     edited = git(clone, "status", "-s")

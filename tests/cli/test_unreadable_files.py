@@ -74,5 +74,5 @@ def test_nothing_is_edited_without_the_mesh_settings(world: World) -> None:
 
 def test_an_unreadable_assignment_can_be_removed(world: World) -> None:
     damage(world.mesh / "assignments/athens/redis.yaml")
-    assert gitmesh("unassign", "redis", "athens", "--repo", world.mesh).exit_code == 0
+    assert gitmesh("remove", "redis@athens", "--repo", world.mesh).exit_code == 0
     assert gitmesh("check", "--repo", world.mesh).exit_code == 0

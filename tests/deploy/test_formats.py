@@ -276,7 +276,7 @@ def test_old_format_declarations_match_the_released_schema(tmp_path: Path) -> No
         "move gitea@athens delphi",
         "assign gitea delphi --moved data --moved config",
         "place postgres@sparta data /srv/postgres",
-        "unassign gitea delphi",
+        "remove gitea@delphi",
     ):
         run_shell(world, f"gitmesh {command}")
         world.commit_push(command)

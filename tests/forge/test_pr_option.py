@@ -47,7 +47,7 @@ def run_with_pr(clone: Path, command: str, code: int = 0) -> Any:
 
 @pytest.mark.integration
 @pytest.mark.parametrize(
-    "command", [SET, "unassign gitea athens", "move gitea@athens delphi", "node rename athens corinth"]
+    "command", [SET, "remove gitea@athens", "move gitea@athens delphi", "node rename athens corinth"]
 )
 @pytest.mark.system(except_for=["set *"])
 def test_an_edit_becomes_one_pull_request_and_main_is_unchanged(

@@ -267,7 +267,7 @@ def test_uncommitted_settings_are_refused_before_anything_is_created(site: World
 def test_suggested_command_moves_unpushed_commits_off_main(site: World, mock: MockForge) -> None:
     declare_forge(site, mock)
     git(site.mesh, "commit", "-q", "--allow-empty", "-m", "Draft")
-    output = gitmesh("unassign", "gitea", "athens", "--pr", "--repo", site.mesh).output
+    output = gitmesh("remove", "gitea@athens", "--pr", "--repo", site.mesh).output
     subprocess.run(["sh", "-c", output.partition("try: ")[2]], cwd=site.mesh, check=True)
     assert git(site.mesh, "log", "--format=%s", "main..HEAD") == "Draft"
 

@@ -50,6 +50,6 @@ def move_to_forge(gitea: GiteaServer, run: Callable[[str], str]) -> None:
     """
     run(setup_command(gitea))
     require_checks(gitea, False)
-    for line in (f"gitmesh unassign gitmesh-git {SERVER} --pr", "gitmesh forge token --pr < ~/status-token"):
+    for line in (f"gitmesh remove gitmesh-git@{SERVER} --pr", "gitmesh forge token --pr < ~/status-token"):
         gitea.merge(REPOSITORY, pull_request_in(run(line)))
     run("git pull -q && gitmesh sync")

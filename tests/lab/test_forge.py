@@ -95,7 +95,7 @@ def test_bad_pull_request_cannot_merge(scene: Scene) -> None:
 
 
 def test_old_git_host_is_retired_and_a_node_joins(scene: Scene) -> None:
-    scene.merge(scene.propose(f"gitmesh unassign gitmesh-git {SERVER} --pr"))
+    scene.merge(scene.propose(f"gitmesh remove gitmesh-git@{SERVER} --pr"))
     scene.merge(scene.propose("gitmesh forge token --pr < ~/status-token"))
     join = f"gitmesh node add {SECOND} --on root@{scene.lab.addresses[SECOND]} --pr"
     commit = scene.merge(scene.propose(join))

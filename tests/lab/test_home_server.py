@@ -128,5 +128,5 @@ def test_token_is_not_in_logs_or_git(booted: Lab) -> None:
 
 
 def test_site_has_no_certificate_without_lego(booted: Lab) -> None:
-    in_clone(booted, f"gitmesh unassign lego {SERVER} && git commit -qam 'Remove lego' && git push -q")
+    in_clone(booted, f"gitmesh remove lego@{SERVER} && git commit -qam 'Remove lego' && git push -q")
     wait_until(lambda: (f"caddy@{SERVER}", "awaits-certificate") in problems(booted))

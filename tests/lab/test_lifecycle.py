@@ -202,7 +202,7 @@ def run_sql(house: LabMesh, statement: str, database: str = "postgres") -> str:
 
 @pytest.mark.rule("E5", "D5", "G3")
 def test_unassigning_keeps_the_data(house: LabMesh, site: Site) -> None:
-    house.sh("gitmesh unassign gitea athens --yes")
+    house.sh("gitmesh remove gitea@athens --yes")
     # Removing a node's last assignment needs explicit permission.
     house.edit("mesh.yaml", "mesh: hellas\n", "mesh: hellas\nallow: {drop: [athens]}\n")
     house.deploy("no gitea")

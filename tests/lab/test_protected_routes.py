@@ -257,6 +257,6 @@ def test_overview_is_published_behind_sign_in_and_kept_current(house: LabMesh) -
 
 @pytest.mark.soak
 def test_ports_reopen_when_the_protection_is_removed(house: LabMesh) -> None:
-    house.sh("gitmesh unassign overview sparta && gitmesh set site@sparta web.allow --unset")
+    house.sh("gitmesh remove overview@sparta && gitmesh set site@sparta web.allow --unset")
     set_sign_in(house, required=False)
     assert all(bypasses(house))

@@ -167,7 +167,7 @@ def test_site_returns_after_all_machines_are_destroyed(site: Site, record_proper
 @pytest.mark.soak
 def test_removed_application_is_restored_with_its_database(site: Site) -> None:
     before, after = site.take_point()
-    site.run("cd example && gitmesh unassign gitea --sync")
+    site.run("cd example && gitmesh remove gitea --sync")
     is_listed = "gitmesh backup list gitea | grep '^gitea_.*manual'"
     site.run(f"cd example; for _ in $(seq 60); do {is_listed} && exit; sleep 5; done; exit 1")
     site.run("cd example && gitmesh restore gitea --yes")

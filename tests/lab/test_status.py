@@ -91,7 +91,7 @@ def test_bad_command_missing_image_and_taken_port_are_reported(house: LabMesh) -
     house.edit("modules/second/module.yaml", "httpd, -f", "htpd, -f")
     house.deploy("another mistake")
     assert "status 127" in wait_for_causes(house, wrong | {"second@sparta": "rolled-back"})["second@sparta"]
-    house.sh("for each in hello absent second; do gitmesh unassign $each sparta --yes; done")
+    house.sh("for each in hello absent second; do gitmesh remove $each@sparta --yes; done")
     house.deploy("no mistakes")
     wait_for_causes(house, {})
 

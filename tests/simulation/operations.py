@@ -152,10 +152,10 @@ def choose_provider(main: Commit):
     return Request(("choose", "search", _unused_provider(main)))
 
 
-@operation("node", runs=("assign", "unassign"), weight=0.5)
+@operation("node", runs=("assign", "remove"), weight=0.5)
 def add_or_remove_caller(main: Commit, node: str):
     if main.callers:
-        return Request(("unassign", "caller", main.callers[0]))
+        return Request(("remove", f"caller@{main.callers[0]}"))
     return Request(("assign", "caller", node)) if main.services["shop"].lead else None
 
 
@@ -189,10 +189,10 @@ def stop_or_resume(main: Commit, service: str):
     return _if_assigned(main, service, "resume" if is_stopped else "stop", service, is_stopped=not is_stopped)
 
 
-@operation("site", "node", runs=("assign", "unassign"))
+@operation("site", "node", runs=("assign", "remove"))
 def assign_or_unassign(main: Commit, service: str, node: str):
     if lead := main.services[service].lead:
-        return Request(("unassign", service, lead), {service: {"lead": ""}})
+        return Request(("remove", f"{service}@{lead}"), {service: {"lead": ""}})
     options = (f"--set=web.name={service}.example.org", *["--environment=staging"] * (service == "blog"))
     return Request(("assign", service, node, *options), {service: {"lead": node}})
 

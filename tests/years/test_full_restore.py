@@ -193,13 +193,13 @@ HISTORIES = {
     "a-purge-that-stands": ("delphi", MOVE, "purge o1 --yes", "pin tasks@sparta database postgres@sparta"),
     "a-server-unassigned": (
         "athens", "pin tasks@sparta database postgres@sparta", "purge o1 --yes", "purge o1 --done",
-        "unassign postgres delphi",
+        "remove postgres@delphi",
     ),
     "there-and-back": (
         "athens", PIN, MOVE, "pin notes@delphi database postgres@sparta", "move notes@delphi athens",
     ),
     "begun-anew-after-a-purge": (
-        "athens", "unassign tasks sparta", "purge o1 o2 --yes", "purge o1 o2 --done",
+        "athens", "remove tasks@sparta", "purge o1 o2 --yes", "purge o1 o2 --done",
         "assign tasks athens --pin database=postgres@sparta",
     ),
     "placed-twice": (
@@ -349,7 +349,7 @@ def test_lost_record_is_not_treated_as_empty(lived: Year, kept: tuple[str, ...])
 
 
 def test_restore_repairs_an_accidental_first_deploy(lived: Year) -> None:
-    change(lived, "unassign tasks sparta")
+    change(lived, "remove tasks@sparta")
     before = record(lived)
     keep_main_alone(lived)
     lived.house.deploy()  # as the hook does, before any node has reported
@@ -388,7 +388,7 @@ def test_drafts_that_were_never_deployed_can_be_left_out(lived: Year) -> None:
 
 
 def test_restore_repairs_renewals_of_an_accidental_first_deploy(lived: Year) -> None:
-    change(lived, "unassign tasks sparta")
+    change(lived, "remove tasks@sparta")
     lived.house.live(1)
     before = record(lived)
     keep_main_alone(lived)
@@ -406,7 +406,7 @@ def test_renames_of_unassigned_services_block_a_first_deploy(lived: Year) -> Non
     for was in ({"key": "key"}, {}):
         AppModule("tasks", names=names, was=was).write(lived.world)
         lived.world.commit_push()
-    lived.house.run("unassign", "tasks", "sparta")
+    lived.house.run("remove", "tasks@sparta")
     lived.world.commit_push()
     keep_main_alone(lived)
     with pytest.raises(StuckError, match="tasks_sparta ran before"):

@@ -206,7 +206,7 @@ def test_service_without_a_directory_keeps_its_key_on_a_late_pull(lived: Year) -
 
 
 def test_deliberately_replaced_key_is_accepted(lived: Year) -> None:
-    tasks, anew = lived.software[1], ("unassign tasks sparta", "purge o1 o2 --yes", "purge o1 o2 --done")
+    tasks, anew = lived.software[1], ("remove tasks@sparta", "purge o1 o2 --yes", "purge o1 o2 --done")
     keys = [tasks.at(lived.world).secrets()["APP__KEY__FILE"].reveal()]
     for lines in (
         (*anew, "assign tasks sparta --pin database=postgres@delphi"),
@@ -224,7 +224,7 @@ def test_a_key_outlasts_the_purge_of_some_of_its_data(lived: Year) -> None:
     back_up(lived)
     change(lived, "assign notes sparta --pin database=postgres@sparta")
     had = {each: value for each, value in secrets(lived, "sparta").items() if "app__key" in each.name}
-    change_one_by_one(lived, "unassign notes sparta", "purge o2 --yes", "purge o2 --done")
+    change_one_by_one(lived, "remove notes@sparta", "purge o2 --yes", "purge o2 --done")
     assert [each.kind for each in record(lived).orphans.values()] == ["resource"]
     restore(lived)
     lived.house.run("assign", "notes", "sparta", "--pin", "database=postgres@sparta")
@@ -237,7 +237,7 @@ def test_a_key_outlasts_the_purge_of_some_of_its_data(lived: Year) -> None:
 def test_lost_password_can_be_abandoned(lived: Year) -> None:
     back_up(lived)
     change_one_by_one(
-        lived, "assign postgres athens", "unassign postgres athens", "purge o1 --yes", "purge o1 --done"
+        lived, "assign postgres athens", "remove postgres@athens", "purge o1 --yes", "purge o1 --done"
     )
     restore(lived)
     recover(lived)

@@ -35,10 +35,10 @@ WAYS = {
     "place again": ([f"tried {PLACE}"], [PLACE], FILES),
     "move again": ([f"tried {MOVE}"], [MOVE], "assign notes delphi --moved files"),
     "pin again": ([f"tried {PIN}"], [PIN], "assign notes athens --moved database"),
-    "move, assign": ([MOVE], ["unassign notes delphi", AGAIN], FILES),
-    "place, assign": ([PLACE], ["unassign notes athens", "written"], FILES),
-    "pin, assign": ([PIN], ["unassign notes athens", AGAIN], "assign notes athens --moved database"),
-    "place, move, back": ([PLACE, MOVE], ["unassign notes delphi", "written"], FILES),
+    "move, assign": ([MOVE], ["remove notes@delphi", AGAIN], FILES),
+    "place, assign": ([PLACE], ["remove notes@athens", "written"], FILES),
+    "pin, assign": ([PIN], ["remove notes@athens", AGAIN], "assign notes athens --moved database"),
+    "place, move, back": ([PLACE, MOVE], ["remove notes@delphi", "written"], FILES),
 }
 
 
@@ -73,15 +73,13 @@ def test_service_waits_for_the_latest_copy(lived: Year, way: str) -> None:
     for line in before:
         move_by_copying(lived, line)
     for line in back:
-        if line == "unassign notes athens":
-            lived.world.edit("mesh.yaml", ["allow"], {"drop": ["athens"]})
         if line == "written":
             lived.world.write("assignments/athens/notes.yaml", "pins: {database: postgres@sparta}\n")
             deploy_and_pull(lived, "by hand", *house.nodes)
         else:
             # athens pulls first, so the target never sees the service still running there.
             run_and_deploy(lived, line, *sorted(house.nodes))
-        if line.startswith("unassign"):
+        if line.startswith("remove"):
             assert not [each for each in house.states() if each.startswith("notes@")]
     id_ = f"notes@{early.split()[2]}"
     assert house.states()[id_]["state"] != "applied"
@@ -167,7 +165,7 @@ def test_retried_upgrade_rejects_data_of_the_first_attempt(lived: Year) -> None:
 def test_older_copy_needs_confirmation_after_the_latest_is_purged(lived: Year) -> None:
     house = lived.house
     move_by_copying(lived, MOVE)
-    run_and_deploy(lived, "unassign notes delphi", *house.nodes)
+    run_and_deploy(lived, "remove notes@delphi", *house.nodes)
     (orphan,) = re.findall(r"\b(o\d+)\b.*files on delphi.*the latest copy", house.run("purge"))
     assert re.search("on athens.*an older copy", house.run("purge"))
     run_and_deploy(lived, f"purge {orphan} --yes", *house.nodes)
@@ -204,7 +202,7 @@ def test_service_reassigned_to_a_replaced_node_does_not_start_empty(lived: Year)
     house = lived.house
     lived.world.write("assignments/sparta/notes.yaml", "pins: {database: postgres@sparta}\n")
     house.merge("with its files and its database on one machine")
-    run_and_deploy(lived, "unassign notes sparta", *house.nodes)
+    run_and_deploy(lived, "remove notes@sparta", *house.nodes)
     house.replace("sparta")
     for each in ("notes", "postgres"):
         shutil.rmtree(node_path(lived, "sparta", f"/var/lib/mesh/{each}"))

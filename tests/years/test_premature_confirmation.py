@@ -281,7 +281,7 @@ def test_server_rename_has_no_effect_before_reenrolment(lived: Year, copied: boo
 def test_move_split_over_two_commits_warns_and_is_recoverable(lived: Year, too_late: bool) -> None:
     house, file = lived.house, lived.world.mesh / "assignments/delphi/tasks.yaml"
     assign = ("assign", "tasks", "delphi", "--pin", "database=postgres@delphi")
-    run_and_deploy(lived, "unassign tasks sparta", *house.nodes)
+    run_and_deploy(lived, "remove tasks@sparta", *house.nodes)
     for output in (house.run(*assign), house.run("check")):
         assert "tasks@delphi starts empty with new secrets, although the data of tasks@sparta" in output
         assert "`as: tasks_sparta` in assignments/delphi/tasks.yaml" in output
@@ -291,7 +291,7 @@ def test_move_split_over_two_commits_warns_and_is_recoverable(lived: Year, too_l
         file.write_text(f"as: tasks_sparta\n{file.read_text()}")
         assert "deploy, and assign it with `as: tasks_sparta`" in house.run("check", expect=(3,))
         git(lived.world.mesh, "checkout", ".")
-        run_and_deploy(lived, "unassign tasks delphi", *house.nodes)
+        run_and_deploy(lived, "remove tasks@delphi", *house.nodes)
         house.run(*assign)
     file.write_text(f"as: tasks_sparta\n{file.read_text()}")
     lived.done(days=1)

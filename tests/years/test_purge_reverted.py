@@ -23,7 +23,7 @@ def is_applied(lived: Year) -> bool:
 def purge_and_revert(lived: Year, name: str, *pulling: str) -> None:
     house = lived.house
     lived.world.edit("mesh.yaml", ["allow"], {"drop": ["athens"]})
-    run_and_deploy(lived, "unassign notes athens", *house.nodes)
+    run_and_deploy(lived, "remove notes@athens", *house.nodes)
     (orphan,) = re.findall(rf"\b(o\d+)\b.*{WHAT[name]}", house.run("purge"))
     run_and_deploy(lived, f"purge {orphan} --yes", *pulling)
     git(lived.world.mesh, "revert", "--no-commit", "HEAD", "HEAD~")

@@ -197,7 +197,7 @@ class Year(RuleBasedStateMachine):
         each = self.software[who]
         module, _, node = each.id.partition("@")
         if each.runs:
-            self.house.run("unassign", module, node)
+            self.house.run("remove", each.id)
         else:
             self.house.run("assign", module, node)
         self.done(days)

@@ -264,7 +264,7 @@ def _refuse_dropping_assigned(
     version = shlex.quote(source.tag or source.fetched.commit)
     raise RefusedError(
         f"the selection leaves out {', '.join(needed)}, which is still assigned: {', '.join(services)}\n"
-        "nothing was written; unassign these services first, or keep their modules",
+        "nothing was written; remove these services first, or keep their modules",
         f"gitmesh catalogue update {source.name} --commit {version} --only {selection}",
     )
 

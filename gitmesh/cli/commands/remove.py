@@ -33,10 +33,10 @@ def remove(module: str, repo: Path | None, form: str) -> None:
     with report_errors_as(form):
         checkout = open_to_edit(repo)
         assignment = require_assignment(checkout, module)
-        confirm_and_remove(remove_service(checkout, assignment), assignment.id, form)
+        _confirm_and_remove(remove_service(checkout, assignment), assignment.id, form)
 
 
-def confirm_and_remove(edit: MeshEdit, id_: str, form: str) -> None:
+def _confirm_and_remove(edit: MeshEdit, id_: str, form: str) -> None:
     options = change_options()
     if options.needs_confirmation() and options.can_ask:
         click.confirm("\n".join((*edit.notes, f"Remove {id_}?")), abort=True)

@@ -26,7 +26,7 @@ def removed(site):
 
 
 def test_restore_waits_for_the_final_point_and_brings_back_the_last_writes(site):
-    site.deploy(f"unassign {NOTES}", pull=["delphi"])
+    site.deploy(f"remove {NOTES}", pull=["delphi"])
     before = site.head()
     assert site.run(f"restore {NOTES} --yes --wait=0").exit_code == 3 and site.head() == before
 
@@ -38,7 +38,7 @@ def test_restore_waits_for_the_final_point_and_brings_back_the_last_writes(site)
 
 def test_failed_final_point_stays_requested_and_is_reported(site, monkeypatch):
     monkeypatch.setattr(final_backup, "take_point", Mock(side_effect=BackupError("the storage is full")))
-    site.deploy(f"unassign {NOTES}")
+    site.deploy(f"remove {NOTES}")
     site.deploy(pull=["delphi"])
     assert IDENTITY in site.checkout().record.final_points and removed(site)[IDENTITY].awaits_final
     assert site.run("status").exit_code == 1
@@ -54,7 +54,7 @@ def test_purge_during_the_final_point_leaves_no_partial_point(site, monkeypatch)
 
     points, take_point = site.points(NOTES), final_backup.take_point
     monkeypatch.setattr(final_backup, "take_point", purge_meanwhile)
-    site.deploy(f"unassign {NOTES}", pull=["athens", "delphi"])
+    site.deploy(f"remove {NOTES}", pull=["athens", "delphi"])
     assert removed(site)[IDENTITY].points == points
 
 
@@ -82,7 +82,7 @@ def test_one_commit_cannot_remove_an_application_and_its_backups(site):
 
 @pytest.mark.rule("I7")
 def test_purge_deletes_only_its_backups_and_keeps_the_password_until_it_has(site, monkeypatch):
-    site.deploy(f"unassign {NOTES}", f"unassign {WIKI}")
+    site.deploy(f"remove {NOTES}", f"remove {WIKI}")
     others = site.packs(WIKI), site.packs(STAGE)
     with monkeypatch.context() as patch:
         patch.setattr(Repository, "forget", Mock(side_effect=BackupError("the storage denied access")))

@@ -153,7 +153,7 @@ def test_point_is_not_restored_for_another_key(site):
 
 
 def test_removed_service_returns_with_new_values_for_what_a_revoked_node_knew(site):
-    site.deploy(f"unassign {NOTES}")
+    site.deploy(f"remove {NOTES}")
     site.deploy("node revoke athens", pull=["delphi"])
     before = site.main().rotations
     restored = site.run("restore notes@delphi --yes --wait=0")

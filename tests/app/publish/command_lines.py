@@ -34,7 +34,6 @@ PLANNED = {
     "trust renew": "--key {key}",
     "trust roots": "--add {folder}/new.pub --key {key}",
     "trust approvers": "--add {folder}/new.pub --key {key}",
-    "unassign": "notes athens",
 }
 """The arguments with which each command has something to plan in the mesh of `commands.py`."""
 PLANNED_WITH_A_PAST = {

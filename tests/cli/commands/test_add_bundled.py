@@ -246,9 +246,9 @@ def test_prometheus_brings_its_spread(world, registry):
     prepare(world, registry)
     add(world, "prometheus", *ON_ATHENS)
     assert "node-exporter@sparta" in committed(world).mesh.assignments
-    unassign = ("unassign", "prometheus", "athens", "--repo", world.mesh)
-    git(world.mesh, *re.search("git (rm .*)", gitmesh(*unassign).stderr)[1].split())
-    assert gitmesh(*unassign).exit_code == 0
+    remove = ("remove", "prometheus@athens", "--repo", world.mesh)
+    git(world.mesh, *re.search("git (rm .*)", gitmesh(*remove).stderr)[1].split())
+    assert gitmesh(*remove).exit_code == 0
 
 
 def test_prompts_for_a_secret(world, monkeypatch):
@@ -378,8 +378,8 @@ def test_conflict_blocks_the_mesh_until_it_is_resolved(tmp_path):
 
 
 def test_unassign_disconnects_automatic_consumers_of_the_last_provider(world):
-    def unassign():
-        return gitmesh("unassign", "monitor", "athens", "--repo", world.mesh)
+    def remove():
+        return gitmesh("remove", "monitor@athens", "--repo", world.mesh)
 
     world.write("modules/monitor/module.yaml", PLAIN_MONITOR)
     world.write("assignments/athens/monitor.yaml", "{}\n")
@@ -388,9 +388,9 @@ def test_unassign_disconnects_automatic_consumers_of_the_last_provider(world):
     world.deploy()
     git(world.mesh, "fetch", "-q")
     world.write("assignments/sparta/monitor.yaml", "{}\n")
-    assert unassign().exit_code == 3
+    assert remove().exit_code == 3
     git(world.mesh, "clean", "-fdq")
-    done = unassign()
+    done = remove()
     assert done.exit_code == 0 and "caddy@delphi" in done.stdout
     assert not open_mesh(world.mesh).resolve()[1]
 

@@ -135,7 +135,7 @@ def test_a_number_the_lead_or_an_unknown_node_changes_nothing(mesh, typed):
     assert (mesh / SHOP).read_bytes() == before
 
 
-@pytest.mark.parametrize("command", ["assign shop sparta", "set shop@sparta env.A=1", "unassign shop@sparta"])
+@pytest.mark.parametrize("command", ["assign shop sparta", "set shop@sparta env.A=1", "remove shop@sparta"])
 def test_a_replica_cannot_be_edited_by_itself(mesh, command):
     run(mesh, "assign", "shop", "--replicas", "sparta")
     assert run(mesh, *command.split()) == 2

@@ -23,7 +23,7 @@ def test_last_application_of_a_node_is_restored_after_its_removal(notes: World) 
     notes.pull("athens")
     note(notes).write_text("second")
     notes.edit("mesh.yaml", ["allow", "drop"], ["athens"])
-    change(notes, "unassign", "notes")
+    change(notes, "remove", "notes")
     result = gitmesh(notes, "restore", "notes", "-y", "--wait=0")
     assert result.exit_code == 0 and not git(notes.mesh, "status", "-s"), result.output
     notes.deploy()

@@ -119,7 +119,7 @@ def test_assignment_only_on_main_requires_rebase_to_edit(tmp_path):
     assert not run_json(world, "assign", "redis", "athens")["refusals"]
     for command in (
         "place wiki@athens data /srv/wiki",
-        "unassign wiki athens --yes",
+        "remove wiki@athens --yes",
         "move wiki@athens delphi",
         f"hand wiki@athens.key --file {tmp_path / 'key'}",
     ):
@@ -182,7 +182,7 @@ def test_provider_removed_on_main_can_be_restored(tmp_path):
     run(world, "assign", "postgres", "delphi")
     deploy(world)
     git(world.mesh, "branch", "mine")
-    run(world, "unassign", "postgres", "delphi")
+    run(world, "remove", "postgres@delphi")
     deploy(world)
     git(world.mesh, "switch", "-q", "mine")
     text = "values: {web.name: news.example.org}\npins: {database: postgres@delphi}\n"

@@ -175,7 +175,7 @@ def test_a_stopped_server_is_saved_and_a_removed_one_expires(site):
     assert (stopped.state, reasons) == (LogState.STOPPED, set())
     assert site.snapshots() > before and stopped.spans[-1].end
 
-    assert site.change("unassign", "postgres")[0] is None and site.snapshots()
+    assert site.change("remove", "postgres")[0] is None and site.snapshots()
     kept = shutil.copytree(site.storage, site.storage.with_name("kept"))
     site.world.deploy(site.world.pass_time(8 * DAY))
     site.world.pull("delphi")

@@ -227,7 +227,7 @@ def test_assign_grants_what_the_module_needs_and_nothing_else(mesh: Path) -> Non
 def test_unassign_prompts_on_terminal(
     arguments: tuple[str, ...], given: str | None, gone: bool, mesh: Path, terminal: None
 ) -> None:
-    done = gitmesh("unassign", "gitea", "athens", *arguments, given=given)
+    done = gitmesh("remove", "gitea@athens", *arguments, given=given)
     assert (done.exit_code == 0) is gone, done.output
     assert (mesh / GITEA).exists() is not gone
 
@@ -283,7 +283,7 @@ def test_invalid_node_file_blocks_edit(tmp_path: Path, words: str) -> None:
 
 @pytest.mark.rule("D5")
 def test_unassign_removes_file_and_mentions_data(mesh: Path) -> None:
-    done = gitmesh("unassign", "gitea", "athens")
+    done = gitmesh("remove", "gitea@athens")
     assert done.exit_code == 0, done.output
     assert done.output.startswith(
         f"removed {GITEA}\n  the directories and databases of gitea@athens are kept"
@@ -297,7 +297,7 @@ def test_unassign_removes_rotation_requests(rest: str, mesh: Path) -> None:
     secret, file = "gitea@athens.database", mesh / "rotations.yaml"
     file.write_text(f"{rest}{secret}: 3\nabandon: [{secret}]\ncut-off: {{{secret}: [athens]}}\n")
     refused = gitmesh("check").output
-    assert gitmesh("unassign", "gitea", "athens").exit_code == 0
+    assert gitmesh("remove", "gitea@athens").exit_code == 0
     assert (file.read_text() if file.exists() else "") == rest
     assert "rotations.yaml" not in refused + gitmesh("check").output
 
@@ -305,27 +305,19 @@ def test_unassign_removes_rotation_requests(rest: str, mesh: Path) -> None:
 @pytest.mark.rule("B21")
 def test_unassigning_used_provider_lists_consumers(mesh: Path) -> None:
     before = files(mesh)
-    done = gitmesh("unassign", "caddy", "delphi")
+    done = gitmesh("remove", "caddy@delphi")
     assert done.exit_code == 3
     assert "  gitea@athens.web    gitmesh pin gitea@athens web PROVIDER\n" in done.output
     assert files(mesh) == before
 
 
 def test_unassigning_vault_suggests_no_pin(mesh: Path) -> None:
-    done = gitmesh("unassign", "gitmesh-vault", "delphi")
+    done = gitmesh("remove", "gitmesh-vault@delphi")
     assert (
         done.exit_code == 3
         and "can be moved but not removed" in done.output
         and "gitmesh pin" not in done.output
     )
-
-
-def test_unassigning_from_a_spread_names_the_spread(mesh: Path) -> None:
-    (mesh / "spreads").mkdir()
-    (mesh / "spreads/forges.yaml").write_text("module: gitea\nlabel: linux\n")
-    done = gitmesh("unassign", "gitea", "delphi")
-    assert done.exit_code == 1
-    assert "the spread spreads/forges.yaml" in done.output
 
 
 # --- Invalid edits ------------------------------------------------------------------------------------
@@ -353,7 +345,7 @@ def test_unassigning_from_a_spread_names_the_spread(mesh: Path) -> None:
             "assign gitea athens --use nothing",
             "`gitea` has no requirement `nothing`; available: `database`, ",
         ),
-        ("unassign gitea delphi", "did you mean `gitea@athens`"),
+        ("remove gitea@delphi", "did you mean `gitea@athens`"),
         ("assign athens gitea", "`athens` is a node, not a module"),
         ("pin gitea@delphi database postgres@sparta", "did you mean `gitea@athens`"),
         ("pin gitea@athens database postgres@sparty", "did you mean `postgres@sparta`"),

@@ -39,7 +39,7 @@ def test_orphans_follow_empty_node_renamed_back(tmp_path, reverted):
     world = create_world(tmp_path, V0_2)
     run(world, "node", "rename", "athens", "corinth")
     deploy(world)
-    run(world, "unassign", "notes", "corinth")
+    run(world, "remove", "notes@corinth")
     world.edit("mesh.yaml", ["allow", "drop"], ["corinth"])
     deploy(world)
     if reverted:

@@ -70,13 +70,13 @@ def test_two_rotations_merge(mesh: Path, before: int) -> None:
         ONE,
         OTHER,
     )
-    after = merge_commands(mesh, f"rotate {ONE}", "unassign miniflux athens")
+    after = merge_commands(mesh, f"rotate {ONE}", "remove miniflux@athens")
     assert (after.rotations, after.abandon) == ({ONE: before + 2}, ())
 
 
 def test_two_purges_merge(tmp_path: Path) -> None:
     world = with_notes(tmp_path)
-    run(world.mesh, "unassign notes delphi")
+    run(world.mesh, "remove notes@delphi")
     deploy_and_pull(world)
     assert merge_commands(world.mesh, "purge o1", "purge o2").purges == ("o1", "o2")
     assert merge_commands(world.mesh, "purge o1 --done", "purge o2 --done").purges == ()

@@ -230,7 +230,7 @@ def test_invalid_shared_value_writes_nothing(mesh: Path, arguments: tuple[str, .
         (("place", "gitea@athens", "http", "8080"), [(GITEA, "changed")], "resolved"),
         (("move", "gitea@athens", "sparta"), [(GITEA, "removed"), (MOVED, "added")], "resolved"),
         (("choose", "postgres-database", "postgres@sparta"), [("mesh.yaml", "changed")], "resolved"),
-        (("unassign", "gitea", "athens"), [(GITEA, "removed")], "resolved"),
+        (("remove", "gitea@athens"), [(GITEA, "removed")], "resolved"),
         (("assign", "gitea", "delphi"), [("assignments/delphi/gitea.yaml", "added")], "refused"),
     ],
 )
@@ -248,7 +248,7 @@ def test_edits_are_reported_as_json(
     ("arguments", "left"),
     [
         (("move", "gitea@athens", "sparta"), "gitmesh assign gitea sparta --moved files"),
-        (("unassign", "gitea", "athens"), "the directories and databases of gitea@athens are kept"),
+        (("remove", "gitea@athens"), "the directories and databases of gitea@athens are kept"),
         (("node", "rename", "athens", "corinth"), "sudo gitmesh enrol corinth --renamed"),
     ],
 )
@@ -275,7 +275,7 @@ def test_failure_is_reported_as_json(mesh: Path) -> None:
     write_mesh(mesh, SECOND_POSTGRES)
     done = gitmesh("assign", "gitea", "sparta", "--format", "json")
     assert done.exit_code == 0, "its own node has one"
-    done = gitmesh("unassign", "postgres", "sparta", "--format", "json")
+    done = gitmesh("remove", "postgres@sparta", "--format", "json")
     assert done.exit_code == 3
     assert "still used" in json.loads(done.output)["error"]["message"]
 

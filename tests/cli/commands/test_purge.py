@@ -45,7 +45,7 @@ def test_unassign_then_purge_deletes_data(tmp_path: Path) -> None:
     for name in ("data", "other"):
         (folder / name / "precious").write_text("data")
 
-    assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
+    assert gitmesh("remove", "notes@delphi", "--yes", "--repo", world.mesh).exit_code == 0
     deploy_and_pull(world)
     assert (folder / "data/precious").read_text() == "data"
     listed = gitmesh("purge", "--repo", world.mesh).output.splitlines()
@@ -75,7 +75,7 @@ def test_unassign_then_purge_deletes_data(tmp_path: Path) -> None:
 @pytest.mark.rule("E5", "D5")
 def test_reverted_purge_keeps_orphans(tmp_path: Path) -> None:
     world = with_notes(tmp_path)
-    assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
+    assert gitmesh("remove", "notes@delphi", "--yes", "--repo", world.mesh).exit_code == 0
     deploy_and_pull(world)
     before = gitmesh("purge", "--repo", world.mesh).output
     assert gitmesh("purge", "o1", "o2", "--yes", "--repo", world.mesh).exit_code == 0
@@ -97,7 +97,7 @@ def test_reassigning_restores_identity_and_place(tmp_path: Path) -> None:
     world.write("assignments/delphi/notes.yaml", json.dumps(said))
     world.commit_push()
     assert world.deploy().refusals == ()
-    assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
+    assert gitmesh("remove", "notes@delphi", "--yes", "--repo", world.mesh).exit_code == 0
     world.commit_push()
     assert world.deploy(world.pass_time(60)).refusals == ()
     git(world.mesh, "fetch", "-q")
@@ -111,7 +111,7 @@ def test_orphan_has_no_id_before_deploy(tmp_path: Path) -> None:
     world = with_notes(tmp_path)
 
     # IDs are allocated at deploy time, because two branches could both claim o1.
-    assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
+    assert gitmesh("remove", "notes@delphi", "--yes", "--repo", world.mesh).exit_code == 0
     listed = gitmesh("purge", "--repo", world.mesh).output
     assert "nothing is orphaned" in listed and "/var/lib/mesh/notes/data on delphi" in listed
     assert "o1" not in listed
@@ -131,7 +131,7 @@ def test_orphan_has_no_id_before_deploy(tmp_path: Path) -> None:
 @pytest.mark.parametrize("again", ["", "pins: ["])
 def test_reassigned_data_cannot_be_purged(tmp_path: Path, again: str) -> None:
     world = with_notes(tmp_path)
-    assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
+    assert gitmesh("remove", "notes@delphi", "--yes", "--repo", world.mesh).exit_code == 0
     deploy_and_pull(world)
     world.write("assignments/delphi/caddy.yaml", "[")
     assert "/var/lib/mesh/notes/data on delphi" in gitmesh("purge", "--repo", world.mesh).output
@@ -172,7 +172,7 @@ def test_pull_suggests_removing_completed_request() -> None:
 @pytest.mark.parametrize("arguments", [[], ["o1", "--yes"]])
 def test_new_orphans_need_no_manual_fetch(tmp_path: Path, arguments: list[str]) -> None:
     world = with_notes(tmp_path)
-    assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
+    assert gitmesh("remove", "notes@delphi", "--yes", "--repo", world.mesh).exit_code == 0
     world.commit_push()
     assert world.deploy().refusals == ()
     result = gitmesh("purge", *arguments, "--repo", world.mesh)

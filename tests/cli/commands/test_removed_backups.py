@@ -56,7 +56,7 @@ def removed(notes: World) -> World:  # noqa: F811 - a fixture
     notes.write("modules/idle/module.yaml", "module: idle\n")  # so that athens keeps an assignment
     notes.write("assignments/athens/idle.yaml", "{}\n")
     deploy(notes)
-    change(notes, "unassign", "notes")
+    change(notes, "remove", "notes")
     return notes
 
 
@@ -98,7 +98,7 @@ def test_removed_instance_is_restored_beside_its_module(notes: World) -> None:  
     entry.write_text("saved")
     notes.pull("athens", notes.pass_time(86400))
     entry.write_text("last")
-    change(notes, "unassign", "diary")
+    change(notes, "remove", "diary")
     result = gitmesh(notes, "restore", "diary", "-y", "--wait=0")
     assert result.exit_code == 0, result.output
     notes.deploy()

@@ -40,7 +40,7 @@ def test_a_place_is_held_until_its_data_has_left(world, place):
 
 
 def test_plan_names_previous_owner_of_reused_path(world):
-    run(world, "unassign", "vaultwarden", "athens")
+    run(world, "remove", "vaultwarden@athens")
     run(world, "assign", "redis", "athens", "--place", "data=/srv/a/b")
     plan = gitmesh("plan", "--verbose", "--repo", world.mesh).output
     assert "was vaultwarden@athens.data" in plan and "unless it already has data" not in plan
@@ -49,7 +49,7 @@ def test_plan_names_previous_owner_of_reused_path(world):
 def test_unassign_does_not_free_source_of_pending_move(world):
     run(world, "place", "vaultwarden@athens", "data", "/srv/other")
     deploy(world)
-    run(world, "unassign", "vaultwarden", "athens")
+    run(world, "remove", "vaultwarden@athens")
     run(world, "assign", "redis", "athens", "--place", "data=/srv/a/b")
     assert [each["code"] for each in run_json(world, "check")["refusals"]] == ["place-held"]
 
@@ -61,7 +61,7 @@ def test_neither_place_of_an_unfinished_move_is_called_the_older_copy(world, mov
     if moves:
         run(world, "place", "vaultwarden@athens", "data", "/srv/other")
         deploy(world)
-    run(world, "unassign", "vaultwarden", "athens")
+    run(world, "remove", "vaultwarden@athens")
     deploy(world)
     listed = gitmesh("purge", "--repo", world.mesh).output
     assert "older copy" not in listed and listed.count("may be the only copy") == 2 * moves

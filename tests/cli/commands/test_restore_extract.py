@@ -93,7 +93,7 @@ def test_a_file_is_extracted_after_its_application_is_purged(saved: World, tmp_p
     saved.write("modules/idle/module.yaml", "module: idle\n")  # so that athens keeps an assignment
     saved.write("assignments/athens/idle.yaml", "{}\n")
     deploy(saved)
-    change(saved, "unassign", "notes")
+    change(saved, "remove", "notes")
     purge_data(saved)
     assert extract(saved, "data/note", f"--to={tmp_path}/out")["assignment"] == APP
     assert (tmp_path / "out/note").read_text() == "second"

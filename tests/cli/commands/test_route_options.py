@@ -48,7 +48,7 @@ def test_suggested_commands_turn_sign_in_off(world, monkeypatch):
     assert run("assign gate delphi").exit_code == 0
     run("set gitea web.sign-in true")
     run("set gitea web.groups staff")
-    output = run("unassign gate delphi").output
+    output = run("remove gate@delphi").output
     for _ in ("sign-in", "groups"):
         output = run(re.findall("gitmesh (set .*)", output)[0]).output
-    assert [run(each).exit_code for each in ("unassign gate delphi", "check")] == [0, 0]
+    assert [run(each).exit_code for each in ("remove gate@delphi", "check")] == [0, 0]

@@ -70,7 +70,7 @@ def test_entries_follow_renames_and_moves() -> None:
 
 def test_removing_the_target_leaves_only_a_warning() -> None:
     gate_after("set gate connects=app")
-    gate_after("unassign app@athens")
+    gate_after("remove app@athens")
     done = gitmesh("check", "--format", "json")
     assert done.exit_code == 0
     assert "setting-unused" in [each["code"] for each in json.loads(done.stdout)["warnings"]]
@@ -85,7 +85,7 @@ def test_overriding_a_spread_keeps_its_limits(mesh: Path) -> None:
 
 def test_single_entries_are_removed() -> None:
     gate_after("set gate connects=app,caddy outbound=192.0.2.7")
-    gate_after("unassign app@athens")
+    gate_after("remove app@athens")
     assert gate_after("set gate connects-=app").connects == ("caddy",)
     assert gate_after("set gate outbound-=192.0.2.7").outbound == ()
 

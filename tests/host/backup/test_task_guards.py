@@ -93,7 +93,7 @@ def test_killed_backup_counts_as_failed(site, monkeypatch):
 
 
 def test_damage_fails_the_verification_of_current_and_removed_applications(site):
-    site.deploy(f"unassign {WIKI}", pull=["athens", "delphi", "delphi"])
+    site.deploy(f"remove {WIKI}", pull=["athens", "delphi", "delphi"])
     for id_ in (NOTES, WIKI):
         site.damage_backups(id_)
     site.world.pass_time(8 * DAY)

@@ -178,7 +178,7 @@ def test_reassigned_service_is_exposed_only_if_it_was_not_rotated(
     deploy(world, REVOKE, MOVE)
     pull(world, 4 if is_rotated else 0)
     assignment = (world.mesh / file).read_text()
-    deploy(world, "unassign gitea delphi --yes")  # this deletes the rotation requests
+    deploy(world, "remove gitea@delphi --yes")  # this deletes the rotation requests
     pull(world, 2 if is_rotated else 0)
     world.write(file, assignment)
     deploy(world)
