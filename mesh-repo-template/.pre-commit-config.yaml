@@ -5,7 +5,7 @@ repos:
     hooks:
       - id: gitmesh-check
         name: gitmesh check
-        entry: gitmesh check --staged --reject-credentials
+        entry: gitmesh check --staged
         verbose: true  # pre-commit would hide the warnings
         language: system
         always_run: true

@@ -24,12 +24,13 @@ if TYPE_CHECKING:
 @click.command(epilog="Example: gitmesh check --revision HEAD --format json")
 @repo_option
 @click.option("--revision", metavar="REV", help="Commit, branch or tag to check. Default: the working tree.")
-@click.option("--staged", is_flag=True, help="Check the staged files, for use in a pre-commit hook.")
 @click.option(
-    "--reject-credentials",
+    "--staged",
     is_flag=True,
-    help="With --staged, refuse a clear plaintext credential that is not committed yet.",
+    help="Check the staged files, for use in a pre-commit hook. Also refuses a clear plaintext credential "
+    "that is not committed yet.",
 )
+@click.option("--reject-credentials", is_flag=True, hidden=True, help="Implied by --staged. Hooks pass it.")
 @verbose_option
 @make_format_option(
     "text",
@@ -60,7 +61,7 @@ def check(
     if staged and revision is not None:
         raise UsageError("--staged and --revision cannot be used together", "gitmesh check --staged")
     if reject_credentials and not staged:
-        raise UsageError("--reject-credentials needs --staged", "gitmesh check --staged --reject-credentials")
+        raise UsageError("--reject-credentials needs --staged", "gitmesh check --staged")
     with report_errors_as(form):
         checkout = open_to_check(repo, revision, staged=staged)
     checked = check_checkout(checkout)
@@ -72,7 +73,7 @@ def check(
         warnings = plaintext_password_warnings(checkout.mesh)
     else:
         warnings = checked.warnings(working_tree=revision is None and not staged)
-    if reject_credentials:
+    if staged:
         from gitmesh.app.checks.new_exposures import staged_credential_refusals
 
         exposed = staged_credential_refusals(checkout.folder)

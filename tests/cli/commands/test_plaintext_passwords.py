@@ -133,7 +133,7 @@ def test_secret_variable_of_an_invalid_module_causes_no_warning(tmp_path):
 
 
 TOOL = "modules/tool/module.yaml"
-HOOK = ("check", "--staged", "--reject-credentials", "--format=json", "--repo")
+HOOK = ("check", "--staged", "--format=json", "--repo")
 IN_MODULES = {
     "containers.tool.command": "command: [run, --password, Tulip7]",
     "containers.tool.entrypoint": "entrypoint: [sh, -c, 'PGPASSWORD=Tulip7 psql']",
@@ -219,7 +219,9 @@ def test_a_finding_in_a_file_names_its_line(tmp_path, content, file, lines_befor
 def test_hook_accepts_committed_passwords_and_plain_check_accepts_new_ones(tmp_path):
     commit(write_mesh_with_value(tmp_path))
     stage_tool(tmp_path, "command: [run, --password, Tulip7]")
-    assert gitmesh("check", "--staged", "--repo", tmp_path).exit_code == 0
+    assert gitmesh("check", "--repo", tmp_path).exit_code == 0
+    assert gitmesh(*HOOK, tmp_path).exit_code == 3
+    assert gitmesh(*HOOK, tmp_path, "--reject-credentials").exit_code == 3
     commit(tmp_path)
     stage_tool(tmp_path, "command: [run, --password, Tulip7, --quiet]")
     assert gitmesh(*HOOK, tmp_path).exit_code == 0
