@@ -12,12 +12,14 @@ from gitmesh.app.edits.assignment_draft import (
     set_default_names,
 )
 from gitmesh.app.edits.file_headings import add_assignment_headings
-from gitmesh.app.errors import UsageError
+from gitmesh.app.edits.hosted_choice import unchosen_servers
+from gitmesh.app.errors import RefusedError, UsageError
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.composefile.common.ledger import Disposition, ImportAnswer, Ledger
 from gitmesh.composefile.common.value import ComposeLine
 from gitmesh.composefile.emit.module import ModuleDraft
 from gitmesh.composefile.reconcile.carry_over import note_route_names
+from gitmesh.core.model.hosted import NOT_BACKED_UP
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.refusal import Code
@@ -29,7 +31,7 @@ _CONFLICT_CODES = (Code.AMBIGUOUS_PROVIDER, Code.NO_PROVIDER, Code.NAME_HELD, Co
 def assign_to_node(
     checkout: Checkout, module: str, node: str, drafted: ModuleDraft, changes: dict[str, bytes | None]
 ) -> dict[str, bytes | None]:
-    """Return the assignment file for `node`, keeping its existing settings. Raises UsageError."""
+    """Return the assignment file for `node`, keeping its existing settings. Raises CommandError."""
     draft = AssignmentDraft.of(checkout.with_files(_with_placeholder_digests(changes, module)), module, node)
     existing = checkout.mesh.assignments.get(f"{module}@{node}")
     others = [each.id for each in checkout.assignments_of(module)]
@@ -50,8 +52,21 @@ def assign_to_node(
         draft.put_each(key, {name: value for name, value in values.items() if name not in present})
     set_default_names(draft, f"{module}@{node}")
     if existing is None:
+        _refuse_hosted_servers(draft, module, node)
         set_connection_limits(draft, f"{module}@{node}")
     return {draft.path: draft.blob}
+
+
+def _refuse_hosted_servers(draft: AssignmentDraft, module: str, node: str) -> None:
+    """Raise RefusedError if the new assignment would use a hosted server, which `import` cannot choose."""
+    for name, server, others in unchosen_servers(draft, f"{module}@{node}"):
+        local = others or [f"postgres@{node}    (after `gitmesh add postgres --node {node}`)"]
+        lines = (
+            f"{server} would keep {module}@{node}.{name} {NOT_BACKED_UP}",
+            "import without --node, choose a server with one of these commands, then repeat this import",
+            *(f"  gitmesh assign {module} {node} --pin {name}={each}" for each in (server, *local)),
+        )
+        raise RefusedError("\n".join(lines))
 
 
 def _with_placeholder_digests(changes: dict[str, bytes | None], module: str) -> dict[str, bytes | None]:

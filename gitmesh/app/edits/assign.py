@@ -19,6 +19,7 @@ from gitmesh.app.edits.assignment_draft import (
 from gitmesh.app.edits.connection_edits import split_entries
 from gitmesh.app.edits.data_notes import earlier_backup_notes
 from gitmesh.app.edits.file_headings import add_assignment_headings
+from gitmesh.app.edits.hosted_choice import refuse_unchosen_server, unchosen_servers
 from gitmesh.app.edits.list_edits import put_list
 from gitmesh.app.edits.public_notes import public_change_notes
 from gitmesh.app.edits.repeated_settings import combine_settings
@@ -45,7 +46,7 @@ from gitmesh.catalogue.image_facts import image_warnings
 from gitmesh.core.data.orphans import orphans_of, reclaim_settings
 from gitmesh.core.data.requirements import is_fixed_secret, stateful_requirements
 from gitmesh.core.model.format_versions import V0_2, can_read, raise_release_fix
-from gitmesh.core.model.hosted import MAX_CONNECTIONS, administers_hosted_server
+from gitmesh.core.model.hosted import MAX_CONNECTIONS, NOT_BACKED_UP, administers_hosted_server
 from gitmesh.core.model.hostname import normalise_name
 from gitmesh.core.model.identity import make_identity
 from gitmesh.core.model.ids import assignment_of
@@ -119,6 +120,8 @@ def assign_module(
     module, id_ = assignable_module(checkout, name), f"{name}@{node}"
     options = _with_set_replicas(checkout, module, node, options)
     draft, fresh_notes = draft_assignment(checkout, module, node, options, typed_values)
+    if id_ not in checkout.mesh.assignments or options.uses:
+        _choose_hosted_servers(draft, id_, prompter)
     notes = complete_assignment(draft, module, id_, prompter)
     if options.fresh:
         _check_fresh_supported(draft, id_, options.fresh)
@@ -515,6 +518,15 @@ def _by_requirement(texts: Iterable[str], option: str, form: str) -> dict[str, s
         if found.setdefault(name, value) != value:
             raise UsageError(f"{option} was given different values for `{name}`\nremove all but one")
     return found
+
+
+def _choose_hosted_servers(draft: AssignmentDraft, id_: str, prompter: AssignPrompter | None) -> None:
+    """Prompt before using a hosted server, and pin the answer. Raises RefusedError without a `prompter`."""
+    for name, server, others in list(unchosen_servers(draft, id_)):
+        if prompter is None:
+            refuse_unchosen_server(id_, name, server, others)
+        candidates = {each: f"`{each}`" for each in others} | {server: f"`{server}` ({NOT_BACKED_UP})"}
+        draft.put(["pins", name], prompter.choose_provider(name, candidates))
 
 
 def _choose_providers(draft: AssignmentDraft, id_: str, prompter: AssignPrompter | None) -> None:

@@ -382,9 +382,7 @@ def test_total_of_a_hosted_server_is_asked_for(mesh):
 
 @pytest.mark.rule("G21")
 @pytest.mark.system
-def test_hosted_server_on_the_node_is_used_only_after_a_question_or_a_warning(
-    mesh, registry, tmp_path, monkeypatch
-):
+def test_hosted_server_on_the_node_is_used_only_if_chosen(mesh, registry, tmp_path, monkeypatch):
     registry.push("example/storefront:1.4", **WEB)
     (password := tmp_path / "password").write_text("of the administrator")
     values = ("--set=host=db.example.org", "--set=login=admin", f"--secret=password={password}")
@@ -393,7 +391,12 @@ def test_hosted_server_on_the_node_is_used_only_after_a_question_or_a_warning(
     add(mesh, "postgres-external", *values, *ON_ATHENS)
     options = (SHOP, "--with=postgres", "--health=none", "--node=athens")
 
-    notes = add_json(mesh, *options, "--name=hosted", "--yes")["notes"]
+    refused = add(mesh, *options, "--name=hosted", "--yes", code=3).stderr
+    assert all(
+        f"--pin database={each}" in refused for each in ("postgres-external@athens", "postgres@sparta")
+    )
+    pin = "--pin=database=postgres-external@athens"
+    notes = add_json(mesh, *options, "--name=hosted", pin, "--yes")["notes"]
     assert any("postgres-external@athens" in each and NOT_BACKED_UP in each for each in notes)
     monkeypatch.setattr("gitmesh.cli.commands.add.is_interactive", lambda: True)
     words = ["add", *options, "--name=shop", "--repo", str(mesh.mesh)]
