@@ -20,6 +20,7 @@ from hypothesis import settings
 
 from gitmesh.app.nodes.site import Site
 from gitmesh.assess.expectation import SiteAnswer, SiteProbe
+from gitmesh.core.model import system_folders
 from gitmesh.repo.git import approved_commit, last_record, tree
 from gitmesh.trust.keys import SealingKey, SigningKey
 from gitmesh.vault.generate import generate_secret
@@ -261,6 +262,17 @@ def _no_real_sites() -> Iterator[None]:
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Site, "visit", guarded)
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _data_in_test_folders(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Let in-process tests place data in pytest's folders, although they are temporary."""
+    own, is_cleared = f"{tmp_path_factory.getbasetemp()}/", system_folders.is_cleared
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(
+            system_folders, "is_cleared", lambda path: is_cleared(path) and not path.startswith(own)
+        )
         yield
 
 

@@ -25,6 +25,7 @@ from gitmesh.deploy.content import (
     unsigned_files,
     unverified_record,
 )
+from gitmesh.deploy.past_commits import past_refusals
 from gitmesh.deploy.pending import RESOLVER_SPEC, same_content
 from gitmesh.deploy.remote_state import Origin, newest_root, without_later_roots
 from gitmesh.deploy.replay import replay_record
@@ -245,7 +246,7 @@ def _rebuild_files(origin: Origin, head: Head, record: Record) -> dict[str, byte
         ) from None
     mesh, refused = load(tree.files)
     resolution = resolve(mesh, record)
-    if tree.refusals or {each.code for each in refused} - CANNOT_RUN or resolution.refusals:
+    if tree.refusals or {each.code for each in refused} - CANNOT_RUN or past_refusals(resolution):
         raise RepoError(f"approved commit {source.commit} does not resolve on this machine", "gitmesh check")
     return build_deploy_files(resolution, tree.files)
 

@@ -22,6 +22,7 @@ from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import CANNOT_RUN
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.deploy.confirmed_facts import revertible_upgrades
+from gitmesh.deploy.past_commits import past_refusals
 from gitmesh.deploy.resolve_commit import resolve_commit
 from gitmesh.repo.git.history import first_parents
 from gitmesh.repo.git.log import commits, main_line
@@ -121,7 +122,7 @@ def _replay_commits(cache: Path, record: Record, history: Sequence[str]) -> tupl
         mesh = replace(mesh, purges=tuple(id_ for id_ in mesh.purges if id_ not in unmatched))
         for before in _candidate_records(record, unmatched):
             resolution = resolve_commit(mesh, before, tree.files, is_refused=False)
-            if resolution.refusals:
+            if past_refusals(resolution):
                 continue
             if each != history[-1] and resolution.record.gitmesh != before.gitmesh:
                 resolution = resolve(mesh, resolution.record)  # new formats begin with the second deploy

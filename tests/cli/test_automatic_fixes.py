@@ -164,10 +164,8 @@ def test_malformed_digest_is_refused(mesh, slip):
     }
 
 
-def test_place_warns_of_system_directory(mesh):
-    assert (
-        "warning: this directory would take over" in gitmesh("place", "gitea@athens", "data", "/home").output
-    )
+def test_place_refuses_system_directory(mesh):
+    assert "this directory would take over" in gitmesh("place", "gitea@athens", "data", "/home").output
     assert "warning" not in gitmesh("place", "gitea@athens", "data", "/home/gitea").output
 
 

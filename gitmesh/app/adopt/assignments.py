@@ -18,6 +18,7 @@ from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json, Mesh, SourceDatabase
+from gitmesh.core.model.system_folders import unsafe_place_problem
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.credentials.embedded import holds_password
 from gitmesh.repo.yaml.edit import put
@@ -72,6 +73,13 @@ def draft_adopted_assignment(checkout: Checkout, node: str, adoption: Adoption) 
     if adoption.as_ is not None:
         wanted["as",] = adoption.as_
     deployed = checkout.record.of(f"{adoption.module}@{node}").places
+    for name, path in adoption.place.items():
+        is_new = module.requires[name].contract == "directory" and deployed.get(name) != path
+        if is_new and (problem := unsafe_place_problem(str(path))):
+            adoption.required_steps.append(
+                f"`{name}` cannot stay at {path}: {problem}; stop the container, move its data to a "
+                f"directory of its own, and run `gitmesh place {adoption.module}@{node} {name} PATH`"
+            )
     for keys, value in wanted.items():
         configured = None if existing is None else _configured_value(existing, keys)
         if configured is None:

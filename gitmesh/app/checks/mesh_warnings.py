@@ -41,7 +41,7 @@ from gitmesh.core.resolve.checks.routes import (
     uncovered_name_warnings,
 )
 from gitmesh.core.resolve.checks.run_checks import unread_handed_warnings
-from gitmesh.core.resolve.grants import name_server_warnings, public_address_warnings, unsafe_place_warnings
+from gitmesh.core.resolve.grants import name_server_warnings, public_address_warnings
 from gitmesh.core.resolve.path_warnings import ownership_warnings, unmounted_path_warnings
 from gitmesh.core.resolve.requirement_renames import unused_data_warnings
 from gitmesh.core.resolve.resolver import Resolution
@@ -56,7 +56,7 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
     mesh = resolution.mesh
     given, consumed = MeshLiterals.of(mesh), consumed_fields(mesh.modules.values())
     names, own = {mesh.name, *mesh.nodes}, mesh_specific_names(mesh)
-    found = [*public_address_warnings(mesh), *unsafe_place_warnings(mesh), *name_server_warnings(mesh)]
+    found = [*public_address_warnings(mesh), *name_server_warnings(mesh)]
     found += (each for each in resolution.warnings if not _is_left_to_upgrade(checkout, each))
     found += unmounted_path_warnings(resolution)
     found += ownership_warnings(resolution, checkout.record)

@@ -33,7 +33,6 @@ from gitmesh.core.model.condition import MAIN
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Refusal
-from gitmesh.core.resolve.grants import unsafe_place_warnings
 from gitmesh.core.resolve.undeclared_moves import left_data_warnings, paused_target_warnings
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.repo.git.log import is_unignored
@@ -148,11 +147,10 @@ def save_edit(edit: MeshEdit) -> SavedEdit:
 
 
 def _edit_warnings(after: Checkout, changes: Changes) -> Iterator[str]:
-    """Yield warnings in the changed files: passwords, system paths, abandoned data and blocked moves."""
+    """Yield warnings in the changed files: passwords, abandoned data and blocked moves."""
     mesh = after.mesh
     yield from (warning_line(each) for each in plaintext_password_warnings(mesh) if each.at.file in changes)
     for each in (
-        *unsafe_place_warnings(mesh),
         *left_data_warnings(mesh, after.record),
         *paused_target_warnings(mesh, after.record, int(time.time())),
     ):

@@ -37,6 +37,7 @@ from gitmesh.core.model.image_versions import tag_of
 from gitmesh.core.model.mesh import ANYBODY, Json
 from gitmesh.core.model.paths import innermost_folder, is_at_or_below
 from gitmesh.core.model.reference import references
+from gitmesh.core.model.system_folders import unsafe_place_problem
 from gitmesh.credentials.word_lists import WORD_LISTS
 from gitmesh.credentials.words import is_cache, is_secret, to_module_name
 from gitmesh.images import unmounted_paths
@@ -287,6 +288,9 @@ def _require_source(builder: ModuleBuilder, service: str, mount: ServiceMount) -
             builder.ledger.ask(
                 at, mount.about, f"{text}, or {how}, because a managed directory cannot overlap {other}"
             )
+        elif problem := unsafe_place_problem(str(where)):
+            text += f", which cannot be at the old path: {problem}"
+            builder.ledger.ask_for(at, mount.about, text, ImportAnswer("place", name))
         else:
             text += f", or place `{name}` at the old path{becomes}"
             builder.ledger.ask_for(at, mount.about, text, ImportAnswer("place", name, str(where)))

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_address, ip_network
 
-from gitmesh.core.definition.checker import address_fix, place_fix
+from gitmesh.core.definition.checker import address_fix
 from gitmesh.core.model.format_versions import is_strict
 from gitmesh.core.model.mesh import Assignment, Container, Job, Mesh, Module, ProviderKind
 from gitmesh.core.model.port_range import port_count
 from gitmesh.core.model.refusal import At, Code, Cost, Fix, Put, Refusal, RelatedPlace
-from gitmesh.core.model.system_folders import CLEARED_FOLDERS, GITMESH_FOLDERS, is_system_folder
+from gitmesh.core.model.system_folders import GITMESH_FOLDERS, overlaps_any
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.candidates import loaded_cleanly
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
@@ -115,7 +115,7 @@ def _required_grants(
         writes = requirement.asks.get("allow") == "write"
         others = (str(each.fields["location"]) for each in directories if each.consumer.id != assignment.id)
         if requirement.contract == "access" and (
-            _is_sensitive_path(location) or (writes and _overlaps_any(location, others))
+            _is_sensitive_path(location) or (writes and overlaps_any(location, others))
         ):
             yield f"access:{requirement.name}", requirement.at
 
@@ -126,15 +126,8 @@ def _is_sensitive_path(location: str) -> bool:
     return (
         path in ("", "/run", "/var/run")
         or path.endswith((".sock", ".socket"))
-        or _overlaps_any(path, GITMESH_FOLDERS)
+        or overlaps_any(path, GITMESH_FOLDERS)
     )
-
-
-def _overlaps_any(location: str, folders: Iterable[str]) -> bool:
-    """Return whether `location` equals, is inside or contains any of `folders`."""
-    path = f"{location.rstrip('/')}/"
-    others = (f"{each.rstrip('/')}/" for each in folders)
-    return any(path.startswith(each) or each.startswith(path) for each in others)
 
 
 def container_grants(container: Container) -> Iterator[tuple[str, At]]:
@@ -199,32 +192,6 @@ def public_address_warnings(mesh: Mesh) -> Iterator[Refusal]:
                 ),
             ),
         )
-
-
-def unsafe_place_warnings(mesh: Mesh) -> Iterator[Refusal]:
-    """Yield warnings for directories placed at gitmesh's, system, temporary or malformed paths.
-
-    These are not errors because earlier releases accepted them.
-    """
-    for id_, each in sorted(mesh.assignments.items()):
-        requires = mesh.modules[each.module].requires if each.module in mesh.modules else {}
-        for name, place in each.place.items():
-            if name not in requires or requires[name].contract != "directory":
-                continue
-            if _overlaps_any(str(place), GITMESH_FOLDERS):
-                message = "this directory overlaps with gitmesh's own keys and state"
-            elif is_system_folder(str(place)):
-                message = f"this directory would take over the whole system directory {place}"
-            elif _overlaps_any(str(place), CLEARED_FOLDERS):
-                message = (
-                    f"the data would be lost, because the system clears {place} at boot or after some days"
-                )
-            elif ":/" in str(place):
-                message = "`place` takes only the host path; remove the `:` and the container path"
-            else:
-                continue
-            at, answer = each.at.child("place", name), place_fix(each, requires[name], "choose another path")
-            yield Refusal(Code.PLACE_BAD, f"{id_}.{name}", message, at.of_value(), answers=(answer,))
 
 
 def name_server_warnings(mesh: Mesh) -> Iterator[Refusal]:

@@ -237,7 +237,7 @@ def test_the_example_mesh_resolves(example_mesh: Path) -> None:
     assert ", 38 secrets\n" in done.output
 
 
-def test_a_directory_in_one_of_gitmeshs_own_folders_is_warned_of(tmp_path: Path) -> None:
+def test_a_directory_in_one_of_gitmeshs_own_folders_is_refused(tmp_path: Path) -> None:
     module, gitea = "modules/gitea/module.yaml", "assignments/athens/gitea.yaml"
     directory = "requires:\n  data: {host: directory, owner: '1000:1000', mode: '0750'}\n"
     placed = {
@@ -245,7 +245,7 @@ def test_a_directory_in_one_of_gitmeshs_own_folders_is_warned_of(tmp_path: Path)
         gitea: FILES[gitea] + "place: {data: /var/lib/gitmesh/gitea}\n",
     }
     done = check(write_mesh(tmp_path, FILES | placed))
-    assert done.exit_code == 0 and "gitea@athens.data: this directory overlaps with" in done.stderr
+    assert done.exit_code == 3 and "gitea@athens.data: this directory overlaps with" in done.stdout
 
 
 @pytest.mark.parametrize("slip", ["$key:value", "{key:value}", "{{ key.value }}", "$(key:value)"])

@@ -483,7 +483,7 @@ def test_relative_place_suggests_absolute_path(mesh: Path) -> None:
     assert "fix: write an absolute path, such as `/srv/gitea`" in gitmesh("check").output
 
 
-def test_warns_of_place_in_temporary_directory(mesh: Path) -> None:
+def test_refuses_place_in_temporary_directory(mesh: Path) -> None:
     path = "modules/gitea/module.yaml"
     module = (mesh / path).read_text().replace("requires:\n", "requires:\n  data: {host: directory}\n")
     write_mesh(mesh, {GITEA: "{}\n", path: module})

@@ -215,7 +215,7 @@ def test_plaintext_password_warning_hides_value(mesh, line):
     )
 
 
-def test_warns_of_mount_syntax_in_place(mesh):
+def test_refuses_mount_syntax_in_place(mesh):
     import_services(mesh, test_adopt_imported.WEB)
     assert (
         "only the host path"

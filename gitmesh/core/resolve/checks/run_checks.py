@@ -72,6 +72,7 @@ from gitmesh.core.resolve.registries import check_own_registries
 from gitmesh.core.resolve.requirement_renames import check_renames
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 from gitmesh.core.resolve.seats import check_guarded_seats, check_single_vault
+from gitmesh.core.resolve.unsafe_places import check_unsafe_places
 from gitmesh.core.resolve.upgrade_digests import check_upgrade_digests
 
 
@@ -331,7 +332,9 @@ STRICT_CHECKS: dict[str, tuple[Callable[[ResolutionDraft], Iterable[Refusal]], .
 def run_checks(draft: ResolutionDraft) -> tuple[list[Refusal], list[Refusal]]:
     """Return the refusals and the warnings of all checks."""
     refusals = [each for check in CHECKS for each in check(draft)]
-    warnings = list(narrowed_login_warnings(draft))
+    new_places, deployed_places = check_unsafe_places(draft)
+    refusals += new_places
+    warnings = [*narrowed_login_warnings(draft), *deployed_places]
     for release, checks in STRICT_CHECKS.items():
         found = [each for check in checks for each in check(draft)]
         if is_strict(draft.mesh.gitmesh, release):

@@ -1,0 +1,59 @@
+"""Refuse new directories at paths that endanger their data or the node. Deployed ones only get a warning."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gitmesh.core.definition.checker import place_fix
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.mesh import Assignment, Mesh
+from gitmesh.core.model.record import AssignmentRecord
+from gitmesh.core.model.refusal import Code, Refusal
+from gitmesh.core.model.system_folders import unsafe_place_problem
+from gitmesh.core.resolve.resolution_draft import ResolutionDraft
+
+
+def check_unsafe_places(draft: ResolutionDraft) -> tuple[list[Refusal], list[Refusal]]:
+    """Return the refusals for new placements, and the warnings for those that the record knows."""
+    refusals: list[Refusal] = []
+    warnings: list[Refusal] = []
+    found = list(find_unsafe_places(draft.mesh))
+    known = set(_recorded_places(draft)) if found else set()
+    for assignment, path, finding in found:
+        if (assignment.module, path.rstrip("/")) in known:
+            warnings.append(finding)
+        else:
+            refusals.append(finding)
+    return refusals, warnings
+
+
+def find_unsafe_places(mesh: Mesh) -> Iterator[tuple[Assignment, str, Refusal]]:
+    """Yield each unsafely placed directory's assignment, path and refusal."""
+    for id_, each in sorted(mesh.assignments.items()):
+        requires = mesh.modules[each.module].requires if each.module in mesh.modules else {}
+        for name, place in each.place.items():
+            if name not in requires or requires[name].contract != "directory":
+                continue
+            if not isinstance(place, str) or place == "/":  # refused when it is bound
+                continue
+            if problem := unsafe_place_problem(place):
+                at = each.at.child("place", name).of_value()
+                fix = place_fix(each, requires[name], "choose another path")
+                yield each, place, Refusal(Code.PLACE_BAD, f"{id_}.{name}", problem, at, answers=(fix,))
+
+
+def _recorded_places(draft: ResolutionDraft) -> Iterator[tuple[str, str]]:
+    """Yield (module, path) wherever a service has or had data. Nodes are ignored, so a move keeps a path."""
+    record = draft.record
+    for id_, entry in (*record.assignments.items(), *draft.baseline.assignments.items()):
+        yield from ((module_of(id_), each.rstrip("/")) for each in _paths_of(entry))
+    copies = (copy for each in record.transfers.values() for copy in each.copies)
+    for each in (*record.orphans.values(), *copies):
+        yield module_of(each.assignment), each.where.rstrip("/")
+
+
+def _paths_of(entry: AssignmentRecord) -> Iterator[str]:
+    yield from entry.places.values()
+    yield from (each.location for each in entry.moving.values())
+    yield from (each.location for each in entry.came.values())
+    yield from (each.location for origins in entry.unconfirmed.values() for each in origins)
