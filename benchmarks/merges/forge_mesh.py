@@ -60,10 +60,10 @@ class ForgeMesh:
         authority = self.lab[LAPTOP].home / "authority.crt"
         return PolledSite(f"{service}.{_DOMAIN}", (self._mesh.address, 443), authority, network)
 
-    def poll_interval(self) -> int | None:
-        """Return the seconds between an idle node's polls, or None if it only has its timer."""
+    def poll_interval(self) -> int:
+        """Return the seconds between an idle node's polls."""
         found = re.search(r"(?m)^poll-interval: (\d+)s", (self._mesh.clone / "mesh.yaml").read_text())
-        return int(found[1]) if found else None
+        return int(found[1]) if found else 5
 
     def rest(self, seconds: float) -> None:
         """Wait until the mesh has had no work for `seconds`."""

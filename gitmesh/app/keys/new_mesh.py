@@ -104,16 +104,12 @@ def _render_mesh_yaml(options: InitOptions) -> str:
         f"origin: {render(options.origin)}\nmailbox: {render(options.mailbox)}\n\n"
         "# The gitmesh release that nodes run. Raise it after upgrading them to enable newer features.\n"
         f"gitmesh: {render(__version__)}\n\n"
-        "# Check weekly for newer images, and show them in `gitmesh status`. This updates nothing.\n"
-        "check-images: true\n\n"
         "# Keep recent requests on Caddy's node, for `gitmesh logs NAME --requests`.\n"
         "request-log: true\n\n"
         "# Quote the output of failed runs in reports and private pull requests. It may hold personal data.\n"
         "error-excerpts: true\n\n"
         "# In a terminal, commands that edit the mesh show their plan and ask whether to deploy it.\n"
         "ask-to-deploy: true\n\n"
-        "# How often idle nodes and the controller check git for changes. Large meshes check less often.\n"
-        "poll-interval: 5s\n\n"
         f"domain: {render(_domain_to_write(options.domain))}\n"
     )
 

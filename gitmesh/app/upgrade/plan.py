@@ -26,12 +26,10 @@ from gitmesh.app.workspace.bundled_jobs import has_bundled_host_jobs
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.converted_files import convert_files
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, can_read
 from gitmesh.core.model.ids import module_of, node_of
-from gitmesh.core.model.image_check import CHECK_IMAGES
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.grants import HOST_JOB, host_jobs, lacking_host_job_grant
-from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import add, put
 from gitmesh.text.safe import safe
 
@@ -51,19 +49,6 @@ class UpgradePlan(Struct, frozen=True):
     is_whole_mesh: bool
     files: list[str]
     refusals: tuple[Refusal, ...] = ()
-    enables_image_check: bool = False
-
-    @property
-    def lacks_image_check(self) -> bool:
-        """Return whether the weekly image check is off, although mesh.yaml does not disable it."""
-        settings = read("mesh.yaml", self.checkout.files["mesh.yaml"])[0]
-        return self.is_whole_mesh and not self.enables_image_check and CHECK_IMAGES not in settings
-
-    @property
-    def can_enable_image_check(self) -> bool:
-        """Return whether this upgrade's commit can have the key, which the present formats must allow."""
-        will_commit = not (self.left_behind or self.refusals)
-        return self.lacks_image_check and will_commit and can_read(self.checkout.resolve()[0].formats, V0_4)
 
     @property
     def has_changes(self) -> bool:
@@ -134,9 +119,7 @@ def update_for_upgrade(clone: OperatorClone) -> Base:
         if "mesh.yaml" in others:
             converted = convert_files(change.before)
             others -= {path for path in others if _only_keeps_meaning(change, path, converted)}
-        return bool(change.paths) and all(
-            change.edits_only(path, ["gitmesh", CHECK_IMAGES]) for path in others
-        )
+        return bool(change.paths) and all(change.edits_only(path, ["gitmesh"]) for path in others)
 
     return update_main(clone, selects_version)
 
@@ -160,9 +143,7 @@ def open_main(clone: OperatorClone, revision: str) -> Checkout:
     return checkout
 
 
-def release_changes(
-    main: Checkout, *, enables_image_check: bool = False
-) -> tuple[dict[str, bytes | None], tuple[Refusal, ...]]:
+def release_changes(main: Checkout) -> tuple[dict[str, bytes | None], tuple[Refusal, ...]]:
     """Return the edits that select this version in mesh.yaml and CI, or else the refusals that prevent them.
 
     Raises `RefusedError` if main cannot deploy in its present format either.
@@ -172,11 +153,6 @@ def release_changes(
     if main.mesh.gitmesh != __version__:
         with edit_errors("mesh.yaml"):
             changes["mesh.yaml"] = put(main.files["mesh.yaml"], ["gitmesh"], __version__)
-    if enables_image_check:
-        with edit_errors("mesh.yaml"):
-            changes["mesh.yaml"] = put(
-                changes.get("mesh.yaml") or main.files["mesh.yaml"], [CHECK_IMAGES], True
-            )
     # The deployment that first names a release still uses the old formats, and the next one the new.
     refusals = check_stages(main, lambda each: each.preview(changes), lambda each: each)
     if not refusals:

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import click
-from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, DeclinedError, UsageError
 from gitmesh.cli import completers
@@ -16,7 +15,7 @@ from gitmesh.cli.change_options import operation_options
 from gitmesh.cli.options import repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import command_progress
-from gitmesh.cli.output.prompts import confirm, is_interactive
+from gitmesh.cli.output.prompts import confirm
 from gitmesh.text.safe import safe
 
 _EXIT_CODES = {"incomplete": 1, "unhealthy": 1, "awaits-merge": 75, "awaits-approval": 75, "timed-out": 75}
@@ -36,8 +35,7 @@ def upgrade(names: Sequence[str], dry_run: bool, yes: bool, wait: int, repo: Pat
 
     Installs this version over SSH on one node at a time, ending with the vault and the controller. Services
     keep running. Once every node reports the new version, one commit updates CI and raises the mesh's format.
-    If main is protected, the commit becomes a pull request. In a terminal and without --yes, it also offers
-    to turn on the weekly check for newer images.
+    If main is protected, the commit becomes a pull request.
 
     Pass NODE to upgrade only that node and commit nothing. To update container images, use `gitmesh image
     update` instead.
@@ -57,9 +55,6 @@ def upgrade(names: Sequence[str], dry_run: bool, yes: bool, wait: int, repo: Pat
         if dry_run:
             result = UpgradeResult(UpgradeOutcome.PLANNED, plan.nodes, plan.checkout.record.formats)
         elif yes or not plan.has_changes or confirm("Upgrade?", UsageError("pass --yes to confirm")):
-            if not yes and is_interactive() and plan.can_enable_image_check:
-                question = "Also let the vault's node check the registries for newer images every week?"
-                plan = replace(plan, enables_image_check=click.confirm(question, err=True))
             try:
                 result = run_upgrade(plan, wait, on_progress, print_commands)
             except (CommandError, KeyboardInterrupt):

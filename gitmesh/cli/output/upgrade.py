@@ -77,12 +77,8 @@ def describe_result(plan: UpgradePlan, result: UpgradeResult) -> Iterator[str]:
             if result.formats != FORMAT_RELEASES[-1]:
                 yield f"the next deployment will use format {FORMAT_RELEASES[-1]}"
             yield "next, take a backup and update the modules: gitmesh catalogue update --bundled"
-            if plan.lacks_image_check:
-                yield "to learn of newer images every week, deploy `check-images: true` in mesh.yaml"
             if not plan.checkout.mesh.error_excerpts:
                 yield "to see failed runs without SSH, deploy `error-excerpts: true` in mesh.yaml"
-            if not plan.checkout.mesh.poll_interval:
-                yield "to notice merges sooner, deploy `poll-interval: 5s` in mesh.yaml"
             if not plan.checkout.mesh.ask_to_deploy:
                 yield "to have editing commands offer to deploy, add `ask-to-deploy: true` to mesh.yaml"
         case _:

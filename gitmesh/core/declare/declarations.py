@@ -28,8 +28,8 @@ from gitmesh.core.model.declaration import (
     AssignmentSpec,
     Declaration,
 )
-from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4, can_read
-from gitmesh.core.model.heartbeat import TIMER_SECONDS
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_3, V0_4, V0_6, V0_8, can_read
+from gitmesh.core.model.heartbeat import DEFAULT_POLL_INTERVAL, TIMER_SECONDS
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import (
     Node,
@@ -85,6 +85,25 @@ def _readable_network(resolution: Resolution) -> Network:
     return network if can_read(resolution.formats, V0_2) else replace(network, renamed={})
 
 
+def _has_defaults(resolution: Resolution, since: str) -> bool:
+    """Return whether a key of format `since` is on by default.
+
+    The defaults begin with the upgrade's commit, because a newer program alone must not change a deployment.
+    """
+    return can_read(resolution.mesh.gitmesh or FIRST_RELEASE, V0_8) and can_read(resolution.formats, since)
+
+
+def _checks_images(resolution: Resolution) -> bool:
+    setting = resolution.mesh.check_images
+    return _has_defaults(resolution, V0_4) if setting is None else setting
+
+
+def _poll_seconds(resolution: Resolution) -> int:
+    if setting := resolution.mesh.poll_interval:
+        return seconds(setting)
+    return seconds(DEFAULT_POLL_INTERVAL) if _has_defaults(resolution, V0_6) else TIMER_SECONDS
+
+
 def _build_node_declaration(
     resolution: Resolution, node: Node, assignments: Mapping[str, AssignmentSpec], backup: BackupSpec | None
 ) -> Declaration:
@@ -105,8 +124,8 @@ def _build_node_declaration(
         isolation=mesh.isolation if can_read(resolution.formats, V0_4) else None,
         relays=build_relays(resolution, name),
         error_excerpts=mesh.error_excerpts,
-        check_images=mesh.check_images and name == node_of(resolution.holders.get("mesh-vault", "")),
-        poll_interval=seconds(mesh.poll_interval) if mesh.poll_interval else TIMER_SECONDS,
+        check_images=_checks_images(resolution) and name == node_of(resolution.holders.get("mesh-vault", "")),
+        poll_interval=_poll_seconds(resolution),
         transfers={
             id_: each.spec for id_, each in resolution.record.transfers.items() if name in each.spec.nodes
         },

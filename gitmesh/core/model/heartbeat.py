@@ -14,6 +14,7 @@ SILENT_AFTER_SECONDS = HEARTBEAT_SECONDS + 20 * 60
 """The time after which a node counts as not reporting. A pull may take 15 minutes."""
 _MAX_PUSHES_PER_MINUTE = 6
 POLL_INTERVAL = "poll-interval"
+DEFAULT_POLL_INTERVAL = "5s"
 TIMER_SECONDS = 60
 """The interval of the pull timer. At this `poll-interval`, an idle node does not poll in between."""
 _MESH_POLLS_PER_SECOND = 2

@@ -678,7 +678,8 @@ class Mesh(Struct, frozen=True):
     behind_proxy: tuple[str, ...] = ()
     """The address ranges of the reverse proxy in front of the edge."""
     request_log: bool = False
-    check_images: bool = False
+    check_images: bool | None = None
+    """None means the default, which is on if the format can carry it."""
     ask_to_deploy: bool = False
     poll_interval: str | None = None
     error_excerpts: bool = False

@@ -191,7 +191,7 @@ MESH: Table = {
         KeyRule(RiskKind.ISOLATION_OFF, lambda old, _: old == "enforce", detail=""),
     ),
     "shared-secrets": _entries(RiskKind.ENVIRONMENT_CROSSED, "every environment"),
-    "check-images": _risk(_SECURITY, _unset, "newer images will not be reported"),
+    "check-images": _risk(_SECURITY, lambda _, new: new is False, "newer images will not be reported"),
     "overview.free-text": (KeyRule(RiskKind.OVERVIEW_TEXT, _set, detail=""),),
     "ask-to-deploy": _risk(_AVAILABILITY, _unset, "commands will deploy without asking"),
     "error-excerpts": _risk(_READERS, _set, "all readers of the mailbox will see the output of failed runs"),

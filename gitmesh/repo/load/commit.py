@@ -300,7 +300,7 @@ class _CommitLoader:
             ask_to_deploy=settings.get("ask-to-deploy", False),
             error_excerpts=settings.get(ERROR_EXCERPTS, False),
             poll_interval=settings.get(POLL_INTERVAL),
-            check_images=settings.get(CHECK_IMAGES, False),
+            check_images=settings.get(CHECK_IMAGES),
             overview_free_text=settings.get("overview", {}).get("free-text", False),
             rollout=rollout_of(settings),
             notify=notify_of(settings),

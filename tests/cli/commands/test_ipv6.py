@@ -26,9 +26,8 @@ def mesh_with(laptop: Laptop, release: str, node_lines: str) -> Checkout:
     laptop.init()
     checkout = open_mesh(Path("example"))
     settings = re.sub(r"(?m)^gitmesh: .*", f"gitmesh: '{release}'", checkout.files["mesh.yaml"].decode())
-    settings = settings.replace("check-images: true", "").replace("request-log: true", "")
+    settings = settings.replace("request-log: true", "")
     settings = settings.replace("ask-to-deploy: true", "").replace("error-excerpts: true", "")
-    settings = settings.replace("poll-interval: 5s", "")
     return checkout.with_files(
         {"mesh.yaml": settings.encode(), NODE: checkout.files[NODE] + node_lines.encode()}
     )

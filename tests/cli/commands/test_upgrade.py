@@ -172,35 +172,6 @@ def test_commit_grants_the_host_jobs_that_run(old: OldMesh) -> None:
     assert world.deploy().pushed
 
 
-@pytest.mark.parametrize(
-    ("release", "setting", "options", "is_enabled"),
-    [
-        ("0.4.0", None, [], True),
-        ("0.4.0", None, ["--yes"], False),
-        ("0.4.0", False, [], False),
-        ("0.3.0", None, [], False),
-    ],
-)
-@pytest.mark.system
-def test_weekly_image_check_is_offered(old, monkeypatch, release, setting, options, is_enabled):
-    world = old.world
-    world.edit("mesh.yaml", ["gitmesh"], release)
-    if setting is not None:
-        world.edit("mesh.yaml", ["check-images"], setting)
-    world.write("README.md", "The mesh has a past.")
-    world.commit_push()
-    world.deploy()
-    git(world.mesh, "fetch", "-q")
-    monkeypatch.setattr("gitmesh.cli.commands.upgrade.is_interactive", lambda: True)
-    monkeypatch.setattr("click.confirm", lambda *_, **__: True)
-    done = gitmesh("upgrade", *options, "--repo", world.mesh)
-    assert done.exit_code == 0, done.output
-    mesh = open_mesh(world.mesh, "origin/main").mesh
-    assert (mesh.gitmesh, mesh.check_images) == (__version__, is_enabled)
-    assert ("check-images: true" in done.stdout) is (setting is None and not is_enabled)
-    assert world.deploy().pushed
-
-
 def test_assign_announces_the_grant_for_an_edited_host_job(world: World) -> None:
     module = "modules/gitmesh-controller/module.yaml"
     for node, is_announced in (("delphi", False), ("athens", True)):
