@@ -19,6 +19,7 @@ from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
 from gitmesh.core.model.refusal import Code, Cost, Drop, Fix, ProviderOption, Refusal, RelatedPlace
 from gitmesh.core.model.route import FORWARD_AUTH
 from gitmesh.core.model.wording import closest_match
+from gitmesh.core.resolve.bundled_providers import add_provider_fixes
 from gitmesh.core.resolve.seats import GUARDED_SEATS, fill_seat_fixes
 
 PINNED, OWN_NODE, RECORDED = "pinned", "own node", "recorded"
@@ -29,7 +30,6 @@ FOR_LABEL = "chosen for the label "
 """The rule for a `CONTRACT.LABEL` entry under `choose`. The label follows."""
 MESH_WIDE_CONTRACTS = ("route", FORWARD_AUTH)
 """The contracts that usually have one provider for all environments: it owns port 443, or the accounts."""
-ADD_SIGN_ON = Fix("add a sign-on provider for the route's `sign-in`", "gitmesh add sso")
 
 
 class Candidates(Struct, frozen=True):
@@ -372,10 +372,8 @@ def _no_provider_refusal(
         )
         for name in sorted(providing - candidates.unfit.keys())
     )
-    if not providing and requirement.contract == FORWARD_AUTH:
-        answers = (ADD_SIGN_ON,)
-    elif not providing:
-        answers = (Fix(f"no module of this mesh provides `{requirement.contract}`; add one that does"),)
+    if not providing:
+        answers = add_provider_fixes(mesh, requirement.contract)
     elif not answers:
         unfit = "; ".join(f"`{name}` {why}" for name, why in sorted(candidates.unfit.items()))
         answers = (

@@ -9,6 +9,7 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.refusal import Code, Cost, Fix, Refusal, RelatedPlace, drop_fix
 from gitmesh.core.model.wording import closest_match
+from gitmesh.core.resolve.bundled_providers import add_holder_fixes
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
@@ -209,6 +210,4 @@ def fill_seat_fixes(mesh: Mesh, seat: str) -> tuple[Fix, ...]:
             Fix(f"assign `{name}`, which can hold the seat", f"gitmesh assign {name} {node} --hold {seat}")
             for name in eligible
         )
-    if seat == "mesh-broker":
-        return (Fix("add the bundled message broker", "gitmesh add rabbitmq"),)
-    return (Fix(f"no module of this mesh declares `{seat}` in its `seats`; add one that does"),)
+    return add_holder_fixes(mesh, seat)

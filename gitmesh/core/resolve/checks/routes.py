@@ -23,7 +23,7 @@ from gitmesh.core.model.route import (
     sign_in_requirement,
 )
 from gitmesh.core.resolve.bindings import Binding
-from gitmesh.core.resolve.choose import ADD_SIGN_ON
+from gitmesh.core.resolve.bundled_providers import add_provider_fixes
 from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
@@ -192,7 +192,8 @@ def _option_problems(
             message = f"`{ask}` is unsafe, because containers can reconfigure {route.by} at its admin port"
             yield Code.ROUTE_BAD, ask, message, fix
     if "sign-in" in options and FORWARD_AUTH not in mesh.contracts and not mesh.broken:
-        yield Code.NO_PROVIDER, "sign-in", f"no assignment provides `{FORWARD_AUTH}`", ADD_SIGN_ON
+        fix = add_provider_fixes(mesh, FORWARD_AUTH)[0]
+        yield Code.NO_PROVIDER, "sign-in", f"no assignment provides `{FORWARD_AUTH}`", fix
     server = draft.bindings.get((route.consumer.id, sign_in_requirement(route.requirement).name))
     if server and server.by == route.consumer.id:
         fix = Fix("leave the sign-in page open, or restrict it with `allow`", f"{set_command}.sign-in=false")
