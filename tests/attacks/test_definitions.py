@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 from gitmesh.core.contract.patterns import pattern_problem
@@ -153,7 +151,6 @@ def test_row_50_moving_the_vault_is_refused_with_instructions() -> None:
 
 def test_regaining_dropped_capabilities_is_planned() -> None:
     files = mesh_files(HERE / "refused/grant-missing--a-capability")
-    files["mesh.yaml"] = re.sub(rb"(?m)^gitmesh:.*\n", b"", files["mesh.yaml"]) + b"gitmesh: 0.4.0\n"
     path, versions = "modules/app/module.yaml", []
     for line in (b"keep-capabilities: []", b""):
         module = files[path].replace(b"capabilities: [NET_ADMIN]", line)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import tomllib
 from pathlib import Path
 
@@ -17,11 +18,14 @@ import pytest
 
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.codec import encode
+from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from gitmesh.report.refusals.terminal import render
 from tests.cases.support import HERE, REFUSED, RESOLVED, mesh_files, record_of, refusals_of
+from tests.formats import CURRENT_FORMAT
+from tests.real import EXAMPLE_MESH
 
 
 @pytest.mark.parametrize("name", REFUSED)
@@ -53,6 +57,21 @@ def test_every_resolved_case_lists_its_rules() -> None:
     said = tomllib.loads((HERE / "proves.toml").read_text())
     assert sorted(said["resolved"]) == RESOLVED
     assert set(said["refused"]) <= set(REFUSED)
+
+
+def test_only_cases_of_older_formats_name_an_older_release() -> None:
+    """A release with a new format must raise the fixtures, or their tests stay with the previous one."""
+    older = set()
+    for file in (*HERE.rglob("mesh.yaml"), EXAMPLE_MESH / "mesh.yaml"):
+        named = re.search(r"(?m)^gitmesh: '(.*)'$", file.read_text())
+        if not (named and can_read(named[1], CURRENT_FORMAT)):
+            older.add(file.parent.name)
+    assert older == {
+        "defined-twice--a-contract-of-the-mesh-and-of-a-catalogue",
+        "move-unsaid--another-provider-in-older-formats",
+        "release-needed--a-renamed-requirement",
+        "transfer-pending--older-formats",
+    }
 
 
 def test_every_code_has_a_case() -> None:

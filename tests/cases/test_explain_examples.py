@@ -11,6 +11,7 @@ import re
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh import explain
 from gitmesh.core.model.record import Record, from_json
@@ -19,6 +20,7 @@ from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
 from tests.cases.support import HERE
+from tests.formats import CURRENT_FORMAT, CURRENT_RELEASE, with_release
 
 _LINTED = "a check takes it; tests/catalogue/test_lint.py lints the page's mesh"
 NOT_RUN = {
@@ -29,6 +31,7 @@ NOT_RUN = {
     Code.NAME_WRITTEN_OUT: _LINTED,
     Code.PATH_WRITTEN_OUT: _LINTED,
 }
+OF_OLDER_FORMATS = {Code.RELEASE_NEEDED}
 
 BLOCK = re.compile(r"^```(yaml|json)\n# (\S+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
@@ -44,13 +47,18 @@ def refused(folder: Path, record: Record) -> tuple[Refusal, ...]:
     return sort_refusals([*tree.refusals, *refusals, *resolve(mesh, record).refusals])
 
 
-def write_page_mesh(folder: Path, files: dict[str, str]) -> None:
+def write_page_mesh(folder: Path, files: dict[str, str], release: str | None = CURRENT_RELEASE) -> None:
+    """Write the example. Its mesh names `release`, whichever earlier one the page shows as sufficient."""
     base = {
         str(each.relative_to(HERE / "pages")): each.read_text()
         for each in sorted((HERE / "pages").rglob("*"))
         if each.is_file()
     }
-    for path, text in {**base, **files}.items():
+    files = base | files
+    if "\ngitmesh:" not in files["mesh.yaml"]:
+        files["mesh.yaml"] += f"gitmesh: '{CURRENT_RELEASE}'\n"
+    files["mesh.yaml"] = with_release(files["mesh.yaml"], release)
+    for path, text in files.items():
         (folder / path).parent.mkdir(parents=True, exist_ok=True)
         (folder / path).write_text(text)
 
@@ -66,6 +74,10 @@ def test_example_is_refused_with_only_its_code(code: Code, tmp_path: Path) -> No
     files = blocks(explain.page(code.value))
     assert len(files) == len(re.findall(r"^```\w", explain.page(code.value), re.MULTILINE))
     kept = files.pop("record.json", None)
-    write_page_mesh(tmp_path, files)
-    refusals = refused(tmp_path, Record() if kept is None else from_json(json.loads(kept)))
+    release = None if code in OF_OLDER_FORMATS else CURRENT_RELEASE
+    write_page_mesh(tmp_path, files, release)
+    record = Record() if kept is None else from_json(json.loads(kept))
+    if kept and release:
+        record = replace(record, gitmesh=release, formats=CURRENT_FORMAT)
+    refusals = refused(tmp_path, record)
     assert [each.code for each in refusals] == [code], [each.message for each in refusals]

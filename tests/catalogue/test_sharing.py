@@ -14,12 +14,14 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.catalogue.bundled import release_files
 from gitmesh.catalogue.lint import lint
 from gitmesh.cli.main import cli
+from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.repo.yaml.document import read
 from gitmesh.report.plans.plan_markdown import as_markdown
 from tests.catalogue.vendoring import SCHEMA, change, refused, run, vendor, vendored_files
 from tests.cli.small_mesh import FILES, commit, git, write_mesh
+from tests.formats import with_release
 from tests.real import PROJECT
 
 pytestmark = pytest.mark.integration
@@ -51,7 +53,7 @@ def shop(tmp_path):
 
 
 def new_mesh(folder):
-    return write_mesh(folder, {**FILES, "mesh.yaml": FILES["mesh.yaml"] + "gitmesh: '0.6.0'\n"})
+    return write_mesh(folder, FILES)
 
 
 @pytest.fixture
@@ -134,7 +136,7 @@ def test_only_equal_definitions_count_as_one(shop, mesh):
 
 
 def test_earlier_format_gets_nothing_that_its_controller_refuses(shop, tmp_path):
-    old = write_mesh(tmp_path / "old")
+    old = write_mesh(tmp_path / "old", mesh=with_release(FILES["mesh.yaml"], FIRST_RELEASE))
     vendor(old, shop, "--only", "wiki", code=3)
     vendor(old, f"{shop}@v1")
     assert pin(old).keys() == {"from", "commit", "sha256"} and not refused(old)

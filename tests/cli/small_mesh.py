@@ -7,9 +7,12 @@ import os
 import subprocess
 from pathlib import Path
 
+from tests.formats import CURRENT_RELEASE
+
 FILES = {
     "mesh.yaml": "# ours\nmesh: hellas\nid: 7f0c2b9e41d84a6fb3a1c05d9e2f6a10\n"
-    "origin: ssh://git@git.example.org/hellas.git\nmailbox: ssh://git@git.example.org/mail.git\n",
+    "origin: ssh://git@git.example.org/hellas.git\nmailbox: ssh://git@git.example.org/mail.git\n"
+    f"gitmesh: '{CURRENT_RELEASE}'\n",
     "nodes/athens.yaml": "address: 10.7.0.11\n",
     "nodes/delphi.yaml": "address: 10.7.0.13\nlabels: [linux]\n",
     "nodes/sparta.yaml": "address: 10.7.0.12\nlabels: [linux]\n",

@@ -37,7 +37,7 @@ FILES = {
         for path, blob in release_files().items()
         if path.startswith(("contracts/", "modules/caddy/", "modules/sso/", "modules/gitmesh-vault/"))
     },
-    "mesh.yaml": SMALL["mesh.yaml"] + "gitmesh: '0.7.0'\ndomain: example.org\nisolation: enforce\n",
+    "mesh.yaml": SMALL["mesh.yaml"] + "domain: example.org\nisolation: enforce\n",
     "nodes/sparta.yaml": {"address": "10.7.0.12"},
     "nodes/delphi.yaml": {"address": "10.7.0.13"},
     "nodes/athens.yaml": {"address": "10.7.0.11"},

@@ -16,15 +16,15 @@ from gitmesh.core.model.refusal import Code, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
 from tests.cases.support import mesh_files
-from tests.core.resolve.support import APP, BASE_CASE
+from tests.core.resolve.support import APP, BASE_CASE, MESH_YAML
 from tests.real import PROJECT
 
 APP_VALUES = "values: {web.name: app.example.org}\n"
 MOVED = "assignments/delphi/app.yaml"
 STORE = "assignments/delphi/postgres.yaml"
 PINNED = APP_VALUES + "pins: {database: postgres@delphi}\n"
-MESH = {"mesh.yaml": mesh_files(BASE_CASE)["mesh.yaml"].decode() + "gitmesh: '0.2.0'\n"}
-DROP = mesh_files(BASE_CASE)["mesh.yaml"].decode() + "allow: {drop: [athens]}\n"
+MESH = {"mesh.yaml": MESH_YAML}
+DROP = MESH_YAML + "allow: {drop: [athens]}\n"
 SCHEMA, DECLARATION = (
     Draft202012Validator(json.loads((PROJECT / f"schemas/{each}.json").read_text()))
     for each in ("record", "declaration")

@@ -9,7 +9,6 @@ from copy import deepcopy
 from random import Random
 from typing import Any
 
-from gitmesh import __version__
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.resolve.resolver import Resolution, resolve
@@ -83,11 +82,7 @@ def initial_mesh(random: Random) -> Documents:
         found[f"assignments/{node}/{name}.yaml"] = {"place": {}}
     for path in ("modules/mail/module.yaml", "values/mail.yaml", "handed/relay.yaml"):
         found[path] = case_file("one-handed-value-for-many-nodes", path)
-    found["mesh.yaml"] = (
-        base["mesh.yaml"]
-        + f"gitmesh: '{__version__}'\n".encode()
-        + b"rollout: {first: canary, then: [big], healthy: 10m}\n"
-    )
+    found["mesh.yaml"] = base["mesh.yaml"] + b"rollout: {first: canary, then: [big], healthy: 10m}\n"
     if random.random() < 0.5:
         found["mesh.yaml"] += b"backup: {url: 'rest:https://backup.example.org/hellas'}\n"
         found["handed/backup-storage.yaml"] = found["handed/relay.yaml"]

@@ -7,8 +7,8 @@ from gitmesh.app.add.image_request import BackingService
 from gitmesh.app.add.image_settings import ImageSettings
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.format_keys import KeyGate
-from tests.cases.support import mesh_files
-from tests.core.resolve.support import BASE_CASE, resolved
+from tests.core.resolve.support import MESH_YAML, base_at, resolved
+from tests.formats import CURRENT_RELEASE
 
 SHOP = "assignments/athens/shop.yaml"
 SHOP_MODULE = """\
@@ -43,13 +43,13 @@ def shop_file(*replicas, **settings):
 def shop_mesh(*replicas, mesh="", **settings):
     """Return the changes to the base mesh. `mesh` has further lines of mesh.yaml."""
     return {
-        "mesh.yaml": mesh_files(BASE_CASE)["mesh.yaml"].decode() + "gitmesh: '0.5.0'\n" + mesh,
+        "mesh.yaml": MESH_YAML + mesh,
         "modules/shop/module.yaml": SHOP_MODULE,
         SHOP: shop_file(*replicas, **settings),
     }
 
 
-def generated_shop(*replicas, release="0.6.0", edit=lambda module: None, **settings):
+def generated_shop(*replicas, release=CURRENT_RELEASE, edit=lambda module: None, **settings):
     """Like `shop_mesh`, for the module that `release` writes for a site with Redis and two workers."""
     image = ImageSettings(
         port=3000,
@@ -67,7 +67,7 @@ def generated_shop(*replicas, release="0.6.0", edit=lambda module: None, **setti
     )
     edit(module)
     return {
-        "mesh.yaml": mesh_files(BASE_CASE)["mesh.yaml"].decode() + f"gitmesh: '{release}'\n",
+        **base_at(release),
         "modules/shop/module.yaml": json.dumps(module),
         SHOP: shop_file(*replicas, **settings),
     }

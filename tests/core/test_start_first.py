@@ -8,15 +8,16 @@ from copy import deepcopy
 
 import pytest
 
-from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4
+from gitmesh.core.model.format_versions import V0_3
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.route import START_FIRST_PORTS
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.report.plans.plan import as_json
 from tests.cases.support import mesh_files
-from tests.core.commit_sequence import MESH, declared, resolve_next
-from tests.core.resolve.support import BASE_CASE
+from tests.core.commit_sequence import declared, resolve_next
+from tests.core.resolve.support import BASE_CASE, base_at
+from tests.formats import CURRENT_RELEASE
 
 IMAGE = f"docker.io/example/shop:1@sha256:{'a' * 64}"
 SHOP = {
@@ -44,7 +45,7 @@ READ_ONLY = {"containers.web.mounts": {"/data": {"from": "data", "read-only": Tr
 JOB = {"at": "init", "command": ["true"]}
 
 
-def shop(edits, release=V0_4):
+def shop(edits, release=CURRENT_RELEASE):
     """Return the files of the shop, with values replaced by dotted path. None removes a key."""
     module = deepcopy(SHOP)
     for path, value in edits.items():
@@ -56,7 +57,7 @@ def shop(edits, release=V0_4):
         if value is None:
             del parent[key]
     return {
-        "mesh.yaml": MESH["mesh.yaml"].replace(V0_2, release),
+        **base_at(release),
         "modules/shop/module.yaml": json.dumps(module),
         "assignments/athens/shop.yaml": "values: {web.name: shop.example.org}\n",
     }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -47,7 +48,12 @@ def test_revoking_is_never_refused_and_moves_nothing(example_mesh: Path, node: s
     files[f"nodes/{node}.yaml"] += b"state: revoked\n"
     again, after, told = build_deploy(files, record)
     assert again == record, "its assignments stand, and so do providers, ports and identities"
-    assert after == declared, "nothing is recreated anywhere"
+    expected = {name: json.loads(blob) for name, blob in declared.items()}
+    for each in expected.values():
+        del each["exposure"][node]  # the other nodes stop probing its public ports
+    assert {name: json.loads(blob) for name, blob in after.items()} == expected, (
+        "nothing is recreated anywhere"
+    )
     assert told[node]["state"] == "revoked"
     assert told[node]["secrets"].keys() == approved[node]["secrets"].keys(), "what it received stays listed"
 

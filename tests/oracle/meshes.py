@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from hypothesis import strategies as st
 
 from tests.cases.support import HERE
+from tests.formats import CURRENT_RELEASE
 
 SEATS = {"the-alpha": "alpha", "the-beta": "beta"}
 CONTRACTS = ("alpha", "beta", "gamma", "delta")
@@ -218,6 +219,7 @@ def files_of(world: GeneratedMesh) -> dict[str, bytes]:
             "origin": "file:///srv/hellas.git",
             "mailbox": "file:///srv/hellas.git",
             "domain": "example.org",
+            "gitmesh": CURRENT_RELEASE,
             "seats": SEATS,
             "choose": dict(world.choose),
             "allow": {"drop": list(world.drops)},

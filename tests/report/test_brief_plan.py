@@ -55,7 +55,7 @@ def test_new_service_has_its_address_images_providers_and_chosen_values():
     plan = added(with_route(values))
     providers = {f"provider of {each}" for each in ("database", "web")}
     chosen = {"uses", "env WORKERS", "env-file RELAY"}
-    assert shown_keys(plan) == {"image", *providers, *chosen}
+    assert shown_keys(plan) == {"image", "database.connections", *providers, *chosen}
     assert "https://app.example.org (public)" in as_review(plan)
     assert {"title", "port 3000/tcp"} <= shown_keys(added(RETITLE))
 

@@ -11,7 +11,7 @@ from gitmesh.app.add.image_settings import check_options, decide_settings, revis
 from gitmesh.app.errors import UsageError
 from gitmesh.composefile.emit.module_yaml import format_document
 from gitmesh.core.model.format_keys import KeyGate
-from gitmesh.core.model.format_versions import V0_3, V0_4, V0_5
+from gitmesh.core.model.format_versions import V0_3, V0_4
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.resolver import resolve
@@ -19,13 +19,14 @@ from gitmesh.images.registry import RemoteImage
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.load.module import read_module
 from gitmesh.repo.yaml.document import read
+from tests.formats import CURRENT_FORMAT, CURRENT_RELEASE
 from tests.template import TEMPLATE
 
 DIGEST = f"sha256:{'a' * 64}"
 IMAGE = f"ghcr.io/example/shop:1@{DIGEST}"
 
 
-def document(ports=(3000,), config=None, release=V0_5, **options):
+def document(ports=(3000,), config=None, release=CURRENT_RELEASE, **options):
     seen = RemoteImage(digest=DIGEST, ports=ports, config=config or {})
     check_options(options := ImageOptions(**options))
     return module_document(
@@ -193,7 +194,7 @@ def test_module_reads_back_as_its_options(options):
     config = {"Entrypoint": ["/bin/node"], "Cmd": ["a.js"], "Volumes": {"/srv": {}}, "Healthcheck": check}
     module = document(config=config, **options)
     settings = written_settings(module, next(iter(module["containers"])))
-    assert module_document("shop", IMAGE, settings, KeyGate(V0_5, V0_5)) == module
+    assert module_document("shop", IMAGE, settings, KeyGate(CURRENT_FORMAT, CURRENT_RELEASE)) == module
     for seen in (RemoteImage(digest=""), RemoteImage(digest=DIGEST, config=config)):
         assert replace(revise_settings(settings, ImageOptions(**options), seen), entrypoint=()) == settings
 
@@ -218,7 +219,7 @@ def test_invalid_options_are_refused(options):
         check_options(ImageOptions(**options))
 
 
-@pytest.mark.parametrize("release", [V0_3, V0_4, V0_5])
+@pytest.mark.parametrize("release", [V0_3, V0_4, CURRENT_RELEASE])
 def test_module_fits_the_release_of_the_mesh(release):
     backing = [each for each in BackingService if each not in ("mariadb", "queue")]
     assert not refusals(document(release=release, backing=backing, workers=["work"], user="node"), release)
@@ -226,7 +227,7 @@ def test_module_fits_the_release_of_the_mesh(release):
 
 def test_job_with_its_own_entrypoint_needs_the_newest_release():
     module = document(config={"Entrypoint": ["node", "a.js"]}, release_command="node b.js")
-    assert (refusals(module, V0_4), refusals(module, V0_5)) == ({Code.RELEASE_NEEDED}, set())
+    assert (refusals(module, V0_4), refusals(module, CURRENT_RELEASE)) == ({Code.RELEASE_NEEDED}, set())
 
 
 @pytest.mark.parametrize(
@@ -240,7 +241,7 @@ def test_job_with_its_own_entrypoint_needs_the_newest_release():
 )
 def test_release_command_can_migrate_a_database_in_a_volume(volumes, backing, event):
     module = document(volumes=volumes, backing=backing, release_command="migrate", workers=["work"])
-    assert module["jobs"]["release"]["at"] == event and not refusals(module, V0_5)
+    assert module["jobs"]["release"]["at"] == event and not refusals(module, CURRENT_RELEASE)
 
 
 @pytest.mark.parametrize(

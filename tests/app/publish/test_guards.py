@@ -13,10 +13,12 @@ from gitmesh.app.publish.last_edit import is_last_edit, remember_edit, uncommitt
 from gitmesh.app.publish.publisher import MeshChange, PushFailedError, commit_without_push, publish
 from gitmesh.app.publish.pull_requests import find_proposal
 from gitmesh.app.publish.scratch import CompetingEditError
+from gitmesh.core.model.format_versions import V0_7
 from gitmesh.trust.documents import MOVED_REF
 from tests.app.publish.conditions import PASSWORD, before_next_push, once, protect_main
 from tests.app.publish.team import PULLS, Team, forge_of, open_request
 from tests.cli.small_mesh import FILES, git, write_mesh
+from tests.formats import with_release
 
 pytestmark = pytest.mark.integration
 
@@ -334,6 +336,6 @@ def test_the_wait_covers_every_service_that_a_commit_may_affect(team):
     allowed = {"mesh.yaml": FILES["mesh.yaml"] + "allow: {drop: [athens]}\n"}
     assert "gitea@athens" in awaited({GITEA: None, **allowed})
     team.commit({GITEA: WORKERS, "mesh.yaml": FILES["mesh.yaml"]})
-    assert awaited({GITEA: FILES[GITEA], "mesh.yaml": FILES["mesh.yaml"] + "gitmesh: '0.5.0'\n"}) == []
+    assert awaited({GITEA: FILES[GITEA], "mesh.yaml": with_release(FILES["mesh.yaml"], V0_7)}) == []
     team.commit(BROKEN)
     assert awaited(dict.fromkeys(BROKEN)) == []

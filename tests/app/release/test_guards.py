@@ -43,7 +43,6 @@ OLD = f"ghcr.io/example/shop:1@sha256:{'a' * 64}"
 MODULE, SHOPS = "modules/shop/module.yaml", ["shop@athens", "shop@sparta"]
 MESH = {
     **FILES,
-    "mesh.yaml": f"{FILES['mesh.yaml']}gitmesh: '0.5.0'\n",
     MODULE: f"module: shop\ncontainers:\n  shop:\n    image: {OLD}\n",
     "assignments/athens/shop.yaml": "",
     "assignments/sparta/shop.yaml": "",

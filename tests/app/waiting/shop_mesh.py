@@ -38,7 +38,6 @@ def module(image):
 
 MESH = {
     **FILES,
-    "mesh.yaml": f"{FILES['mesh.yaml']}gitmesh: '0.5.0'\n",
     MODULE: module(OLD),
     ASSIGNMENT: f"values:\n  web.name: {HOST}\n",
 }

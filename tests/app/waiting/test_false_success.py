@@ -42,7 +42,6 @@ CONTAINERS = {"web": {"image": f"a.example/b:1@sha256:{'a' * 64}"}}
 JOBS = {"nightly": {"at": "daily", "in": "web", "command": ["true"]}}
 MESH = {
     **FILES,
-    "mesh.yaml": f"{FILES['mesh.yaml']}gitmesh: '0.5.0'\n",
     "modules/shop/module.yaml": json.dumps({"module": "shop", "containers": CONTAINERS, "jobs": JOBS}),
     "modules/web/module.yaml": json.dumps({"module": "web", "containers": CONTAINERS}),
     "modules/alerts/module.yaml": json.dumps({"module": "alerts", "containers": CONTAINERS}),

@@ -328,9 +328,7 @@ def test_other_deployments_do_not_restart_a_sites_grace_period(team, site, nodes
 @pytest.mark.parametrize("response", [200, 502])
 def test_sync_commit_judges_its_own_change_beside_another_failure(team, site, nodes, opted_in, response):
     if opted_in:
-        team.teammate_pushes(
-            {"mesh.yaml": MESH["mesh.yaml"].replace("0.5.0", "0.6.0") + "ask-to-deploy: true\n"}
-        )
+        team.teammate_pushes({"mesh.yaml": MESH["mesh.yaml"] + "ask-to-deploy: true\n"})
     write_mesh(team.mesh, {MODULE: module(NEW)})
     site.return_value = answer(response)
     nodes.report(reports(athens={"conditions": [failed("gitea@athens", Reason.UNHEALTHY)]}))

@@ -15,11 +15,14 @@ from gitmesh.core.model.record import EMPTY
 from gitmesh.repo.git.last_record import last_record
 from gitmesh.repo.git.transport import RepoError
 from tests.cli.small_mesh import FILES, SECOND_POSTGRES, commit, fake_deploy_record, git, write_mesh
+from tests.formats import CURRENT_FORMAT, CURRENT_RELEASE
 from tests.world import World
 
 MESH = "7f0c2b9e41d84a6fb3a1c05d9e2f6a10"
 RECORD = {
     "v": 1,
+    "gitmesh": CURRENT_RELEASE,
+    "formats": CURRENT_FORMAT,
     "mesh": MESH,
     "assignments": {
         "gitea@athens": {

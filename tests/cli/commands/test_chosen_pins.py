@@ -14,7 +14,7 @@ FIRST, SECOND = "postgres@sparta", "postgres@delphi"
 @pytest.fixture(autouse=True)
 def _mesh(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    write(FILES | {"mesh.yaml": FILES["mesh.yaml"] + "gitmesh: '0.7.0'\n"})
+    write(FILES)
 
 
 def assign_beside_first_server():

@@ -107,8 +107,9 @@ def test_unchanged_file_is_not_rewritten(mesh: Path) -> None:
 @pytest.mark.rule("B4")
 def test_choose_sets_mesh_wide_provider(mesh: Path) -> None:
     done = gitmesh("choose", "postgres-database", "postgres@delphi")
-    assert done.output == "wrote mesh.yaml\nthe edit is not deployed yet; next: gitmesh check\n"
-    assert (mesh / "mesh.yaml").read_text().startswith("# ours\n")
+    written = "choose.d/postgres-database.yaml"
+    assert done.output == f"wrote {written}\nthe edit is not deployed yet; next: gitmesh check\n"
+    assert (mesh / "mesh.yaml").read_text() == FILES["mesh.yaml"]
     assert gitmesh("check").exit_code == 0
 
 

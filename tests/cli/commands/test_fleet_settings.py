@@ -53,7 +53,6 @@ def sites():
     edit("assignments/delphi/postgres.yaml")
     edit(
         "mesh.yaml",
-        gitmesh="0.2.0",
         choose={DATABASE: "postgres@sparta", f"{DATABASE}.us": "postgres@sparta"},
     )
     run("choose", DATABASE, "postgres@delphi", "--label", "eu")
@@ -95,7 +94,6 @@ def test_choose_rejects_unknown_label(label):
 
 
 def test_spread_exception_follows_node_rename():
-    edit("mesh.yaml", gitmesh="0.2.0")
     edit("spreads/agent.yaml", module="agent", every=True, **{"except": ["athens"]})
     for _ in range(2):
         nodes = {each.node for each in resolved().mesh.assignments.values() if each.spread}
@@ -105,7 +103,6 @@ def test_spread_exception_follows_node_rename():
 
 
 def test_rotate_without_a_node_covers_a_spread():
-    edit("mesh.yaml", gitmesh="0.3.0")
     edit("modules/agent/module.yaml", requires={"key": {"module": "secret"}, "other": {"module": "secret"}})
     edit("spreads/agent.yaml", module="agent", every=True)
     assert gitmesh("rotate", "agent.key").exit_code == 0

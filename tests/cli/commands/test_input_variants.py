@@ -14,8 +14,9 @@ from gitmesh.app.services import previews as service
 from gitmesh.app.workspace.arguments import parse_value, validate_value
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.catalogue.bundled import release_files
-from gitmesh.cli.commands.set import _parse_values, set_value
+from gitmesh.cli.commands.set import _parse_pairs, set_value
 from gitmesh.composefile.read.dotenv import read_variables
+from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.refusal import Code
 from gitmesh.images.registry import MissingImageError, RegistryError
 from gitmesh.images.update import ImageUpdate
@@ -25,9 +26,10 @@ from gitmesh.trust.secret import Secret
 from tests.cli.small_mesh import write_mesh
 from tests.core.resolve.test_crossings import HANDED
 from tests.core.resolve.test_previews import FILES, MODULE, PREVIEW, STAGE, edited, previews, resolved
+from tests.formats import CURRENT_RELEASE, with_release
+from tests.template import bundled_module
 
 DIGEST = f"sha256:{'a' * 64}"
-UPGRADED = edited("mesh.yaml", "'0.4.0'", "'0.5.0'")
 
 
 @pytest.fixture(scope="module")
@@ -106,7 +108,7 @@ def test_domain_spelling_changes_no_open_preview_or_container():
 def test_certificate_gets_the_canonical_domain():
     lego = {
         path: blob.decode()
-        for path, blob in release_files().items()
+        for path, blob in (release_files() | bundled_module("lego")).items()
         if path.startswith("modules/lego/") or path == "contracts/edge-certificate.yaml"
     }
     lego["assignments/athens/lego.yaml"] = "values: {provider: cloudflare}\n"
@@ -164,7 +166,7 @@ def test_runaway_variables_are_refused_with_their_line(text, line):
 
 @pytest.mark.parametrize(("spelling", "ranges"), [("none", ()), ("[]", ()), ("any", None)])
 def test_outbound_has_the_same_spellings_in_files_and_set(checkout, spelling, ranges):
-    in_file = changed(checkout, {**UPGRADED, STAGE: f"{FILES[STAGE]}outbound: {spelling}\n"})
+    in_file = changed(checkout, {STAGE: f"{FILES[STAGE]}outbound: {spelling}\n"})
     by_set = checkout.with_files(
         set_values(checkout, "stage@athens", {"outbound": spelling}, None, None).changes
     )
@@ -176,7 +178,7 @@ def test_outbound_has_the_same_spellings_in_files_and_set(checkout, spelling, ra
     ("size", "read"), [("512MB", "512m"), ("1.5G", f"{3 << 29}b"), ("9m", ""), ("x", "")]
 )
 def test_preview_memory_takes_the_sizes_of_limits(size, read):
-    changes = edited("mesh.yaml", "'0.4.0'", f"'0.5.0'\npreviews: {{memory: {size}}}")
+    changes = {"mesh.yaml": f"{FILES['mesh.yaml']}previews: {{memory: {size}}}\n"}
     assert resolved(changes, refused=() if read else [Code.SCHEMA]).mesh.previews.memory == (read or "512m")
 
 
@@ -194,6 +196,7 @@ def test_preview_memory_takes_the_sizes_of_limits(size, read):
 )
 def test_new_spellings_wait_for_the_upgrade(path, text, is_new):
     files = FILES | {path: f"{FILES.get(path, '')}{text}\n"}
+    files["mesh.yaml"] = with_release(files["mesh.yaml"], V0_4)
     refusals = load({name: each.encode() for name, each in files.items()})[1]
     assert [each.at.file for each in refusals if each.code is Code.RELEASE_NEEDED] == [path] * is_new
 
@@ -201,13 +204,13 @@ def test_new_spellings_wait_for_the_upgrade(path, text, is_new):
 @pytest.mark.parametrize(("value", "warns"), [("=1", True), ("1=", False)])
 def test_set_keeps_a_leading_equals_sign_but_warns(capsys, value, warns):
     words = set_value.make_context("set", ["shop", "env.A", value]).params["words"]
-    assert _parse_values(words, unset=False, secret=False) == {"env.A": value}
+    assert _parse_pairs(words, unset=False, secret=False) == [("env.A", value)]
     assert bool(capsys.readouterr().err) == warns
 
 
 @pytest.mark.parametrize(
     ("release", "lifetime", "is_refused"),
-    [("0.5.0", "9999999d", True), ("0.5.0", "999999d", False), ("0.4.0", "9999999d", False)],
+    [(CURRENT_RELEASE, "9999999d", True), (CURRENT_RELEASE, "999999d", False), ("0.4.0", "9999999d", False)],
 )
 def test_lifetime_beyond_the_calendar(release, lifetime, is_refused):
     refusals = check_mesh_file({"gitmesh": release, "previews": {"lifetime": lifetime}})

@@ -12,10 +12,12 @@ import jsonschema
 import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put, with_headings
 from tests.cli.commands.test_merges import commit, merge_commands, run
 from tests.cli.small_mesh import FILES, SECOND_POSTGRES, write_mesh
+from tests.formats import with_release
 from tests.world import git
 
 pytestmark = pytest.mark.integration
@@ -65,7 +67,7 @@ def mesh(tmp_path: Path) -> Path:
     module = FILES["modules/gitea/module.yaml"].replace("requires:\n", MORE)
     module = module.replace("    publish: [http]\n", "    publish: [http]\n    mounts: {/data: data}\n")
     files = {**FILES, **SECOND_POSTGRES, "modules/gitea/module.yaml": module}
-    files["mesh.yaml"] += "gitmesh: '0.2.0'\nseats: {forge: null}\n"
+    files["mesh.yaml"] += "seats: {forge: null}\n"
     folder = write_mesh(tmp_path / "mesh", files)
     (folder / FILE).unlink()
     return folder
@@ -132,7 +134,7 @@ def test_an_edit_follows_a_move(mesh: Path, edit: str) -> None:
     merge_commands(mesh, "move gitea@athens delphi", EDITS[edit])
     commit(mesh)
     assert not (mesh / FILE).exists()
-    assert len(yaml_leaves((mesh / FILE.replace("athens", "delphi")).read_bytes())) == 5
+    assert len(yaml_leaves((mesh / FILE.replace("athens", "delphi")).read_bytes())) == 6
 
 
 def test_headings_are_added_once_and_keep_manual_text(mesh: Path) -> None:
@@ -160,7 +162,9 @@ def test_file_without_headings_can_conflict(mesh: Path) -> None:
 
 
 def test_a_mesh_of_the_first_release_gets_no_empty_section(mesh: Path) -> None:
-    (mesh / "mesh.yaml").write_text(FILES["mesh.yaml"] + "seats: {forge: null}\n")
+    (mesh / "mesh.yaml").write_text(
+        with_release(FILES["mesh.yaml"], FIRST_RELEASE) + "seats: {forge: null}\n"
+    )
     run(mesh, BEGIN)
     assert None not in read("", (mesh / FILE).read_bytes())[0].values()
 

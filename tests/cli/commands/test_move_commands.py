@@ -90,7 +90,8 @@ def test_rotations_and_supplied_secrets_follow_move(mesh: Path) -> None:
     (mesh / "handed/gitea@athens.relay.yaml").write_text("id: ENC[x]\nvalue: ENC[y]\nsops: {}\n")
     assert gitmesh("move", "gitea@athens", "sparta").exit_code == 0
     said = asked.format("gitea@sparta.database", "sparta").encode()
-    assert read("x", (mesh / "rotations.yaml").read_bytes()) == read("x", said)
+    assert read("x", (mesh / "rotations.d/gitea@sparta.database.yaml").read_bytes()) == read("x", said)
+    assert not (mesh / "rotations.yaml").exists()
     assert read("x", (mesh / MOVED).read_bytes())[0]["values"]["relay"] == "gitea@athens.relay"
 
 
@@ -229,7 +230,11 @@ def test_invalid_shared_value_writes_nothing(mesh: Path, arguments: tuple[str, .
         (("set", "gitea", "workers", "4", "--mesh"), [("values/gitea.yaml", "added")], "resolved"),
         (("place", "gitea@athens", "http", "8080"), [(GITEA, "changed")], "resolved"),
         (("move", "gitea@athens", "sparta"), [(GITEA, "removed"), (MOVED, "added")], "resolved"),
-        (("choose", "postgres-database", "postgres@sparta"), [("mesh.yaml", "changed")], "resolved"),
+        (
+            ("choose", "postgres-database", "postgres@sparta"),
+            [("choose.d/postgres-database.yaml", "added")],
+            "resolved",
+        ),
         (("remove", "gitea@athens"), [(GITEA, "removed")], "resolved"),
         (("assign", "gitea", "delphi"), [("assignments/delphi/gitea.yaml", "added")], "refused"),
     ],

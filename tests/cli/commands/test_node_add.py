@@ -23,7 +23,7 @@ from tests.real import require
 
 pytestmark = pytest.mark.integration
 
-TOKEN = re.compile(r"gitmesh-enrol-1:thebes:\S{44}\n")
+TOKEN = re.compile(r"gitmesh-enrol-2:thebes:\S{44}\n")
 FINGERPRINT = re.compile(r"^  ((?:[a-z]{5}-){4}[a-z]{5})$", re.MULTILINE)
 
 

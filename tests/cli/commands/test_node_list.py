@@ -12,12 +12,10 @@ from contextlib import suppress
 import click
 import pytest
 
-from gitmesh import __version__
 from gitmesh.app.remote.access import ssh_prefix_lookup
 from gitmesh.app.workspace.demo_clone import DEMO_MARKER
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import MeshSetup, gitmesh
-from tests.world import git
 
 pytestmark = pytest.mark.integration
 
@@ -26,10 +24,6 @@ pytestmark = pytest.mark.integration
 def mesh(tmp_path_factory: pytest.TempPathFactory) -> MeshSetup:
     """A mesh in which only delphi has reported."""
     mesh = MeshSetup.enrolled(tmp_path_factory.mktemp("nodes"))
-    settings = mesh.mesh / "mesh.yaml"
-    settings.write_text(settings.read_text() + f"gitmesh: '{__version__}'\n")
-    git(mesh.mesh, "commit", "-qam", "Select the formats")
-    git(mesh.mesh, "push", "-q", "origin", "main")
     mesh.deploy()
     mesh.pull("delphi")
     return mesh

@@ -16,6 +16,7 @@ from tests.cli.mesh_setup import gitmesh
 from tests.cli.small_mesh import write_mesh
 from tests.core.resolve.test_previews import (
     FILES,
+    HOST_JOB,
     MODULE,
     ORDINARY,
     PREVIEW,
@@ -46,7 +47,7 @@ def run(mesh, commands):
 @pytest.mark.parametrize(
     "change",
     [
-        {MODULE: FILES[MODULE] + "jobs: {clean: {at: daily, host: [/bin/true]}}\n"},
+        HOST_JOB,
         edited(MODULE, "containers:\n  web:", "containers:\n  app:"),
         edited("mesh.yaml", "# ours", "previews: {limit: 0}"),
     ],

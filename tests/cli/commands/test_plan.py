@@ -194,7 +194,7 @@ def test_a_changed_module_lists_each_assignment_of_it(two: Path) -> None:
 @pytest.mark.rule("G4")
 def test_a_changed_provider_lists_its_consumers(two: Path) -> None:
     postgres = "modules/postgres/module.yaml"
-    write_mesh(two, {postgres: FILES[postgres].replace("'${consumer:as}'", "'db_${consumer:as}'")})
+    write_mesh(two, {postgres: FILES[postgres].replace("'${sql:host}'", "db.example.org")})
     assert affected_by_file(two)[postgres] == [
         "gitea@athens gets its database from postgres@sparta",
         "gitea@sparta gets its database from postgres@sparta",

@@ -7,10 +7,12 @@ from typing import Any
 
 import pytest
 
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
 from tests.cli.commands.test_move_commands import GITEA, MOVED, files, gitmesh
 from tests.cli.small_mesh import FILES, SECOND_POSTGRES, commit, fake_deploy_record, write_mesh
+from tests.formats import CURRENT_FORMAT, CURRENT_RELEASE
 
 
 @pytest.fixture
@@ -27,7 +29,16 @@ def fake_record(mesh: Path, **assignments: object) -> None:
     """Commit and fake a fetched deploy record. The keyword `gitea_athens` means gitea@athens."""
     kept = {name.replace("_", "@"): said for name, said in assignments.items()}
     commit(mesh)
-    fake_deploy_record(mesh, {"v": 1, "mesh": "7f0c2b9e41d84a6fb3a1c05d9e2f6a10", "assignments": kept})
+    fake_deploy_record(
+        mesh,
+        {
+            "v": 1,
+            "mesh": "7f0c2b9e41d84a6fb3a1c05d9e2f6a10",
+            "gitmesh": CURRENT_RELEASE,
+            "formats": CURRENT_FORMAT,
+            "assignments": kept,
+        },
+    )
 
 
 @pytest.mark.rule("G8")
@@ -89,8 +100,9 @@ def test_only_a_service_that_awaits_its_data_moves_to_a_revoked_node(mesh: Path,
 def test_refusal_based_on_record_suggests_fetch(mesh: Path) -> None:
     made = {"database": {"contract": "postgres-database", "as": "gitea_athens"}}
     has = {"as": "gitea_athens", "resources": made, "providers": {"database": "postgres@sparta"}}
-    fake_record(mesh, gitea_athens=has)
-    write_mesh(mesh, SECOND_POSTGRES)
+    # Only the record knows that the last move, from athens, is still unconfirmed.
+    fake_record(mesh, gitea_athens=has | {"leaving": {"database": "postgres@athens"}})
+    write_mesh(mesh, SECOND_POSTGRES, assignments__athens__postgres="")
     refused = gitmesh("pin", "gitea@athens", "database", "postgres@delphi").output
     assert "refused[move-unsaid]" in refused and ", as last fetched); to update it: git fetch\n" in refused
     (mesh / GITEA).write_text("pins: {database: postgres@sparta}\n")
@@ -122,7 +134,7 @@ def test_module_rename_updates_all_references(mesh: Path) -> None:
     assert "as: gitea_sparta" in (mesh / "assignments/sparta/forge.yaml").read_text()
     assert "module: forge" in (mesh / "spreads/forges.yaml").read_text()
     assert (mesh / "values/forge.yaml").read_text() == "mesh: {title: Code}\n"
-    assert (mesh / "rotations.yaml").read_text() == "forge@athens.database: 2\n"
+    assert open_mesh(mesh).mesh.rotations == {"forge@athens.database": 2}
     assert gitmesh("check").exit_code == 0
 
 
@@ -209,10 +221,13 @@ def test_fresh_can_be_repeated_after_deploy(mesh: Path) -> None:
     def deploys(**more: object) -> None:
         kept = {"as": "gitea_athens", "providers": {"database": "postgres@sparta"}, **more}
         commit(mesh)
-        formats = {"gitmesh": "0.2.0", "formats": "0.2.0", "assignments": {"gitea@athens": kept}}
+        formats = {
+            "gitmesh": CURRENT_RELEASE,
+            "formats": CURRENT_FORMAT,
+            "assignments": {"gitea@athens": kept},
+        }
         fake_deploy_record(mesh, {"v": 1, "mesh": "7f0c2b9e41d84a6fb3a1c05d9e2f6a10", **formats})
 
-    (mesh / "mesh.yaml").write_text(FILES["mesh.yaml"] + "gitmesh: '0.2.0'\n")
     command = ("assign", "gitea", "athens", "--fresh", "database")
     assert gitmesh(*command).exit_code == 0
     done = gitmesh(*command)
@@ -233,7 +248,6 @@ def test_edit_removes_entry_under_former_name(mesh: Path) -> None:
         "  database: {module: postgres-database}", "  db: {module: postgres-database, was: database}"
     )
     module.write_text(text.replace("${database:", "${db:"))
-    (mesh / "mesh.yaml").write_text(FILES["mesh.yaml"] + "gitmesh: '0.2.0'\n")
     assert gitmesh("check").exit_code == 0
     write_mesh(mesh, SECOND_POSTGRES)
     done = gitmesh("pin", "gitea@athens", "db", "postgres@delphi")
@@ -302,8 +316,9 @@ def test_a_node_is_renamed_wherever_it_is_named(mesh: Path, by_hand: bool) -> No
     assert parsed == {"holds": ["mesh-store"], "as": "postgres_sparta"}
     assert read(GITEA, (mesh / GITEA).read_bytes())[0]["pins"] == {"database": "postgres@corinth"}
     assert "postgres-database: postgres@corinth" in (mesh / "mesh.yaml").read_text()
-    asked = {"cut-off": {"gitea@athens.database": ["corinth"]}, "postgres@corinth.superuser": 2}
-    assert read("x", (mesh / "rotations.yaml").read_bytes())[0] == asked
+    renamed = open_mesh(mesh).mesh
+    assert renamed.cut_off == {"gitea@athens.database": ("corinth",)}
+    assert renamed.rotations == {"postgres@corinth.superuser": 2}
     checked = gitmesh("check")
     assert checked.exit_code == 0, checked.output
 

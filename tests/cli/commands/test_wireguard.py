@@ -44,7 +44,7 @@ def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> MeshSetup:
     """Of delphi alone, which is on WireGuard."""
     kept = ("contracts/", "modules/")
     files = {path: text for path, text in FILES.items() if path.startswith(kept) or "vault" in path}
-    files["mesh.yaml"] = FILES["mesh.yaml"] + "gitmesh: '0.2.0'\n"
+    files["mesh.yaml"] = FILES["mesh.yaml"]
     files["nodes/delphi.yaml"] = "address: 10.213.0.1\nwireguard: {}\n"
     begun = MeshSetup.make(tmp_path, files)
     assert (done := begun.genesis()).exit_code == 0, done.output

@@ -6,8 +6,9 @@ from msgspec.structs import replace
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.read.load import load
-from gitmesh.core.model.format_versions import V0_3, V0_4
+from gitmesh.core.model.format_versions import V0_3
 from tests.composefile.drafts import AnyImageRegistry, compose_text, ledger_messages, template_mesh
+from tests.formats import CURRENT_RELEASE
 
 HEALTH = "healthcheck: {test: [CMD, check]}"
 
@@ -15,10 +16,14 @@ HEALTH = "healthcheck: {test: [CMD, check]}"
 @pytest.mark.parametrize(
     ("keys", "release", "is_imported"),
     [
-        (HEALTH, V0_4, True),
-        (f"{HEALTH}, volumes: ['data:/data:ro'], environment: {{SECRET_KEY: tulip-4711}}", V0_4, True),
-        (f"{HEALTH}, volumes: ['data:/data']", V0_4, False),
-        ("network_mode: host", V0_4, False),
+        (HEALTH, CURRENT_RELEASE, True),
+        (
+            f"{HEALTH}, volumes: ['data:/data:ro'], environment: {{SECRET_KEY: tulip-4711}}",
+            CURRENT_RELEASE,
+            True,
+        ),
+        (f"{HEALTH}, volumes: ['data:/data']", CURRENT_RELEASE, False),
+        ("network_mode: host", CURRENT_RELEASE, False),
         (HEALTH, V0_3, False),
     ],
 )
@@ -47,11 +52,11 @@ volumes: {{data: {{}}}}
 @pytest.mark.parametrize(
     ("text", "release", "schedule"),
     [
-        (MIGRATED, V0_4, "release"),
+        (MIGRATED, CURRENT_RELEASE, "release"),
         (MIGRATED, V0_3, "init"),
-        (MIGRATED.replace("start-first", "stop-first"), V0_4, "init"),
-        (MIGRATED.replace(HEALTH, "network_mode: host"), V0_4, "init"),
-        (MIGRATED.replace("head", "head, volumes: ['data:/data']"), V0_4, "init"),
+        (MIGRATED.replace("start-first", "stop-first"), CURRENT_RELEASE, "init"),
+        (MIGRATED.replace(HEALTH, "network_mode: host"), CURRENT_RELEASE, "init"),
+        (MIGRATED.replace("head", "head, volumes: ['data:/data']"), CURRENT_RELEASE, "init"),
     ],
     ids=["safe", "old-format", "stop-first", "unsafe-container", "job-writes-files"],
 )

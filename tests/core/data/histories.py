@@ -16,6 +16,7 @@ from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
 from tests.cases.support import HERE, mesh_files
+from tests.formats import with_release
 
 NODES = ("athens", "delphi", "sparta")
 BASE = {path: blob.decode() for path, blob in mesh_files(HERE / "resolved/the-base").items()}
@@ -54,7 +55,7 @@ class HistoryStep(Struct, frozen=True):
 @cache
 def load_commit(commit: Commit) -> Mesh:
     files = {path: text for path, text in BASE.items() if "/app" not in path and "/postgres.yaml" not in path}
-    files["mesh.yaml"] += f"gitmesh: '{commit.release}'\n"
+    files["mesh.yaml"] = with_release(files["mesh.yaml"], commit.release)
     files["purges.yaml"] = json.dumps(commit.purges)
     node = files.pop("nodes/athens.yaml") + ("state: revoked\n" if commit.revoked else "")
     files[f"nodes/{commit.athens}.yaml"] = node + ("" if commit.athens == "athens" else "was: athens\n")

@@ -7,8 +7,9 @@ import pytest
 from gitmesh import __version__
 from gitmesh.core.data.commit_events import RecordUpdate
 from gitmesh.core.data.record_format import read_datasets, write_datasets
+from gitmesh.core.model.format_versions import FIRST_RELEASE, formats_of
 from gitmesh.core.model.ids import node_of
-from gitmesh.core.model.record import Record
+from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.resolve.resolver import resolve
 from tests.core.data.histories import history
 
@@ -53,7 +54,7 @@ def test_no_copy_is_forgotten_or_purged_while_in_use(seed: int, release: str) ->
             transfers = after.transfers_of(entry.as_)
             assert sum(not each.spec.cancelled for each in transfers) <= 1
             assert {*entry.transferring} <= {name for each in transfers for name in each.origins}
-        if after.formats == after.gitmesh:
+        if (after.formats or FIRST_RELEASE) == formats_of(after.gitmesh, EMPTY):
             again = resolve(step.resolution.mesh, after)
             assert (again.record.assignments, again.record.transfers) == (after.assignments, after.transfers)
             assert not again.refusals

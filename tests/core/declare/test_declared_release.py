@@ -10,18 +10,18 @@ from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import EMPTY, AssignmentRecord, Record, from_json, to_json
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.node_plan import plan_node
-from tests.cases.support import mesh_files
-from tests.core.resolve.support import BASE_CASE, declarations, resolved
+from tests.core.resolve.support import MESH_YAML, declarations, resolved
+from tests.formats import with_release
 
 
-def with_release(said: str) -> dict[str, str | None]:
+def naming(said: str) -> dict[str, str | None]:
     """Return a change that sets the release in mesh.yaml."""
-    return {"mesh.yaml": f"{mesh_files(BASE_CASE)['mesh.yaml'].decode()}gitmesh: {said}\n"}
+    return {"mesh.yaml": f"{with_release(MESH_YAML, None)}gitmesh: {said}\n"}
 
 
 @pytest.mark.rule("G2")
 def test_release_is_declared_to_every_node() -> None:
-    plain, said = declarations(), declarations(with_release("1.4.0"))
+    plain, said = declarations(), declarations(naming("1.4.0"))
     assert {each.gitmesh for each in said.values()} == {"1.4.0"}
     for node, declaration in said.items():
         (planned,) = plan_node(plain[node], declaration)
@@ -32,7 +32,7 @@ def test_release_is_declared_to_every_node() -> None:
 
 @pytest.mark.parametrize("said", ["latest", "'1'", "'>=1.0'", "'1.0 --index-url=x'", "v1.0.0", "'1.0,!=1.1'"])
 def test_release_must_be_an_exact_version(said: str) -> None:
-    _, refusals = resolved(with_release(said))
+    _, refusals = resolved(naming(said))
     assert [each.code for each in refusals] == [Code.SCHEMA]
     assert "expected a release of gitmesh, such as `'1.4.0'`" in refusals[0].message
 
@@ -49,8 +49,8 @@ def test_new_formats_start_with_second_deploy_of_release() -> None:
 
 
 def test_record_of_first_release_omits_release_key() -> None:
-    resolution, _ = resolved(with_release("0.1.0"))
+    resolution, _ = resolved(naming("0.1.0"))
     assert "gitmesh" not in to_json(resolution.record, "id")
-    resolution, _ = resolved(with_release("0.2.0"))
+    resolution, _ = resolved(naming("0.2.0"))
     assert to_json(resolution.record, "id")["gitmesh"] == "0.2.0"
     assert from_json(to_json(resolution.record, "id")) == resolution.record

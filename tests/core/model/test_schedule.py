@@ -7,12 +7,13 @@ import subprocess
 
 import pytest
 
+from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.schedule import SHORTHANDS, job_timeout, schedule_problem
-from tests.cases.support import mesh_files
 from tests.core.definitions import IMAGE, refused_once
-from tests.core.resolve.support import BASE_CASE, declarations
+from tests.core.resolve.support import base_at, declarations
 from tests.core.resolve.test_host_requirements import app
+from tests.formats import CURRENT_RELEASE
 from tests.real import require
 
 CALENDARS = [
@@ -98,22 +99,17 @@ def test_unknown_time_zone_is_refused() -> None:
 @pytest.mark.parametrize(
     ("release", "at", "declared"),
     [
-        ("0.2.0", "02:30", "02:30 Asia/Tokyo"),
-        ("0.2.0", "daily", "daily Asia/Tokyo"),
-        ("0.2.0", "02:30 UTC", "02:30 UTC"),
-        ("0.2.0", "every 5m", "every 5m"),
-        ("0.1.0", "02:30", "02:30"),
+        (CURRENT_RELEASE, "02:30", "02:30 Asia/Tokyo"),
+        (CURRENT_RELEASE, "daily", "daily Asia/Tokyo"),
+        (CURRENT_RELEASE, "02:30 UTC", "02:30 UTC"),
+        (CURRENT_RELEASE, "every 5m", "every 5m"),
+        (FIRST_RELEASE, "02:30", "02:30"),
     ],
 )
 def test_calendar_uses_mesh_time_zone(release: str, at: str, declared: str) -> None:
     files = app()
     files["modules/app/module.yaml"] += f"jobs: {{it: {{at: '{at}', in: app, command: [x], within: 5m}}}}\n"
-    kept = [
-        each
-        for each in mesh_files(BASE_CASE)["mesh.yaml"].decode().splitlines()
-        if not each.startswith(("timezone", "gitmesh"))
-    ]
-    files["mesh.yaml"] = "\n".join([*kept, "timezone: Asia/Tokyo", f"gitmesh: '{release}'", ""])
+    files |= base_at(release, "timezone: Asia/Tokyo\n")
     job = declarations(files)["athens"].assignments["app@athens"].jobs["it"]
     assert (job.schedule, job_timeout(job.schedule, job.spec.plain)) == (declared, "5m")
 

@@ -4,7 +4,7 @@ mesh.yaml:
   id: 7f0c2b9e41d84a6fb3a1c05d9e2f6a10
   origin: ssh://git@git.example.org/hellas.git
   mailbox: ssh://git@git.example.org/mail.git
-  gitmesh: 0.4.0
+  gitmesh: 0.8.0
   backup: {url: 's3:https://s3.example.org/one'}
   rollout: {first: canary}
   forge: {kind: gitea, url: 'https://git.example.org/acme/mesh'}

@@ -46,9 +46,9 @@ mesh:
   overview.free-text: true
   behind-proxy: [192.0.2.1]
   request-log: true
-  ask-to-deploy: {given: {gitmesh: 0.6.0}, to: true}
-  error-excerpts: {given: {gitmesh: 0.6.0}, to: true}
-  poll-interval: {given: {gitmesh: 0.6.0}, to: 15s}
+  ask-to-deploy: true
+  error-excerpts: true
+  poll-interval: 15s
   previews.limit: 9
   previews.memory: 256m
   previews.lifetime: 3d
@@ -60,7 +60,7 @@ mesh:
   rollout.skip: [app]
   allow.drop: [athens]
   notify: {to: 'https://ntfy.example.org/topic', shows: ntfy.example.org}
-  gitmesh: 0.5.0
+  gitmesh: 0.7.0
 
 node:
   in: [nodes/thebes.yaml]
@@ -112,8 +112,8 @@ assignment:
   pins: {to: {database: server@sparta}, shows: server@sparta}
   uses: [extra, logs]
   stopped: true
-  replicas: {at: [assignments/athens/probe.yaml], files: {mesh.yaml: {gitmesh: 0.5.0}, assignments/athens/probe.yaml: {}}, to: [thebes]}
-  lead-only: {files: {mesh.yaml: {gitmesh: 0.6.0}, modules/app/module.yaml: {containers: {clock: {like: helper}}}}, to: [clock]}
+  replicas: {at: [assignments/athens/probe.yaml], files: {assignments/athens/probe.yaml: {}}, to: [thebes]}
+  lead-only: {files: {modules/app/module.yaml: {containers: {clock: {like: helper}}}}, to: [clock]}
   auto-use: true
   without: {given: {auto-use: true}, to: [logs]}
   values: {to: {title: Diary}, shows: Diary}

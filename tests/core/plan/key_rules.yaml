@@ -45,7 +45,7 @@ risks:
   mesh.{mesh,id} availability-safeguard: {edit: mesh KEY}
   mesh.deploy.branch availability-safeguard: {edit: mesh deploy.branch}
   mesh.{origin,mailbox} source-changed: {edit: mesh KEY}
-  mesh.gitmesh rules-relaxed: {at: &mesh [mesh.yaml, KEY], change: [0.5.0, 0.4.0], undo: routine}
+  mesh.gitmesh rules-relaxed: {at: &mesh [mesh.yaml, KEY], change: [0.8.0, 0.4.0], undo: routine}
   mesh.forge readers-added: {at: *mesh, change: [null, {kind: gitea, url: 'https://example.net/a/b'}], undo: routine}
   mesh.forge.url readers-added: {edit: mesh forge.url}
   mesh.forge.host-keys security-safeguard: {edit: mesh forge.host-keys}
@@ -69,8 +69,8 @@ risks:
   mesh.shared-secrets.* environment-crossed: {edit: mesh shared-secrets}
   mesh.check-images security-safeguard: {at: *mesh, change: [true, false], undo: routine}
   mesh.overview.free-text overview-text: {at: [mesh.yaml, overview, KEY], change: [false, true], undo: routine}
-  mesh.ask-to-deploy availability-safeguard: {given: &newest {mesh.yaml: {gitmesh: 0.6.0}}, at: *mesh, change: [true, null], undo: routine}
-  mesh.{error-excerpts,request-log} readers-added: {given: *newest, at: *mesh, change: [null, true], undo: routine}
+  mesh.ask-to-deploy availability-safeguard: {at: *mesh, change: [true, null], undo: routine}
+  mesh.{error-excerpts,request-log} readers-added: {at: *mesh, change: [null, true], undo: routine}
   mesh.behind-proxy security-safeguard: {at: *mesh, change: [[192.0.2.1], null]}
   mesh.previews.ci.account unreviewed-pushes: {edit: mesh previews.ci.account}
   mesh.previews.ci.services readers-added: {edit: mesh previews.ci.services}
@@ -125,7 +125,6 @@ risks:
   service.replicas replica-added: {edit: assignment KEY}
   service.lead-only runs-twice:
     given:
-      <<: *newest
       modules/probe/module.yaml: {containers: {beat: {like: probe}}}
       assignments/athens/probe.yaml: {replicas: [thebes]}
     at: [assignments/athens/probe.yaml, KEY]
@@ -200,7 +199,6 @@ risks:
     at: [modules/app/module.yaml, containers, helper, mounts]
     change: [{/data: {from: data, read-only: true}}, {/data: null, /other: data}]
   service.limits.*.* availability-safeguard:
-    given: *newest
     at: [assignments/athens/app.yaml, values, database.connections]
     change: [10, null]
     undo: routine
@@ -395,7 +393,7 @@ routine:
       - {helper: &guarded {image: 'docker.io/library/helper:1.0@sha256:…', user: '5:5', health: {tcp: 3000}, env: *password}}
       - {helper: null, side: *guarded}
   label outside the rollout: {at: [nodes/sparta.yaml, labels], change: [[canary, big], [canary]]}
-  lead-only without replicas: {given: *newest, at: [assignments/athens/app.yaml, lead-only], change: [[helper], null]}
+  lead-only without replicas: {at: [assignments/athens/app.yaml, lead-only], change: [[helper], null]}
   move without secrets: {at: [assignments/athens/probe.yaml], change: [{}, null], also: {assignments/thebes/probe.yaml: {as: probe_athens}}}
   unused module: {at: [modules/probe/module.yaml, containers, probe, health], change: [{tcp: 3000}, null]}
   new module with a domain and a path:

@@ -35,7 +35,6 @@ TABLES = {e: getattr(key_rules, e.upper()) for e in ("mesh", "node", "service", 
 CASES = yaml.safe_load(Path(__file__).with_name("key_rules.yaml").read_text())
 CHANGES = {key: each for pattern, each in CASES["risks"].items() for key in expand_braces(pattern)}
 REPLICATED = {
-    "mesh.yaml": {"gitmesh": "0.6.0"},
     PROBE: {"containers": {"beat": {"like": "probe", "command": ["beat"]}}},
     "assignments/athens/probe.yaml": {"replicas": ["thebes"], "lead-only": ["beat"]},
 }

@@ -115,15 +115,14 @@ def test_new_allocations_are_tentative() -> None:
 @pytest.mark.rule("G2")
 @pytest.mark.rule("G8")
 def test_new_data_starts_empty_but_renamed_data_does_not() -> None:
-    release = {"mesh.yaml": INITIAL["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
-    first, begun = planned(resolved({**REST, **release}), {**INITIAL, **release})
+    first, begun = planned(resolved(REST), INITIAL)
     assert first.kept == (
         Step(Verb.BEGIN_EMPTY, "gitea@athens.database", ("at postgres@sparta",)),
         Step(Verb.BEGIN_EMPTY, "gitea@athens.files", ("at /var/lib/mesh/gitea/files",)),
     )
     module = INITIAL[MODULE].replace("  files: {", "  data: {was: files, ")
     module = module.replace("  key: {", "  token: {was: key, ").replace("${key:", "${token:")
-    renamed, _ = planned(begun, {**INITIAL, **release, MODULE: module})
+    renamed, _ = planned(begun, {**INITIAL, MODULE: module})
     assert not renamed.kept
     assert [each.step.verb for each in renamed.secrets] == [Verb.MOVE_SECRET]
     assert {each.verb for each in renamed.nodes["athens"][0].steps} == {
@@ -132,7 +131,7 @@ def test_new_data_starts_empty_but_renamed_data_does_not() -> None:
         Verb.WAIT,
     }
 
-    second = {**INITIAL, **release, "assignments/delphi/postgres.yaml": ""}
+    second = {**INITIAL, "assignments/delphi/postgres.yaml": ""}
     pinned = {**second, GITEA: f"pins: {{database: postgres@delphi}}\n{INITIAL[GITEA]}"}
     moving, moved = planned(resolved(second, begun.record), pinned)
     why = ("from postgres@sparta", "the service stays down until you copy the data")
@@ -173,10 +172,9 @@ def test_a_directory_under_another_name_at_its_old_place_does_not_begin_empty():
 
 
 def test_adopted_data_is_not_reported_as_empty():
-    release = {"mesh.yaml": INITIAL["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
     source = "{node: athens, engine: docker, container: db-1, database: app, user: app}"
     adopted = f"place: {{files: /srv/old}}\nfrom: {{database: {source}}}\n{INITIAL[GITEA]}"
-    found, _ = planned(resolved({**REST, **release}), {**INITIAL, **release, GITEA: adopted})
+    found, _ = planned(resolved(REST), {**INITIAL, GITEA: adopted})
     assert [(each.verb, each.subject, each.why[-1]) for each in found.kept] == [
         (Verb.BEGIN_EMPTY, "gitea@athens.files", "unless it already has data"),
         (Verb.MOVE_DATA, "gitea@athens.database", "the service stays down until you copy the data"),
@@ -187,45 +185,39 @@ def test_adopted_data_is_not_reported_as_empty():
 def test_renaming_volume_discards_its_content() -> None:
     module = INITIAL[MODULE].replace("  http:", "  cache: {host: volume}\n  http:", 1)
     module = module.replace("    publish:", "    mounts: {/cache: cache}\n    publish:")
-    release = {"mesh.yaml": INITIAL["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
-    begun = resolved({**INITIAL, **release, MODULE: module})
+    begun = resolved({**INITIAL, MODULE: module})
     other = module.replace("  cache: {", "  tmp: {").replace(": cache}", ": tmp}")
-    (steps,) = (
-        each.steps for each in planned(begun, {**INITIAL, **release, MODULE: other})[0].nodes["athens"]
-    )
+    (steps,) = (each.steps for each in planned(begun, {**INITIAL, MODULE: other})[0].nodes["athens"])
     assert Step(Verb.DROP_VOLUME, "gitea_athens-cache", ("deletes its contents",)) in steps
     same = other.replace("host: volume", "host: volume, was: cache")
-    assert not planned(begun, {**INITIAL, **release, MODULE: same})[0].nodes
+    assert not planned(begun, {**INITIAL, MODULE: same})[0].nodes
 
 
 @pytest.mark.rule("G2", "G8")
 def test_reclaimed_key_is_not_regenerated() -> None:
-    begun, gone = (each | {"mesh.yaml": f"{each['mesh.yaml']}gitmesh: '0.2.0'\n"} for each in (INITIAL, GONE))
-    _, left = planned(resolved(begun), gone)
-    steps = [each.step for each in planned(left, begun)[0].secrets]
+    _, left = planned(resolved(INITIAL), GONE)
+    steps = [each.step for each in planned(left, INITIAL)[0].secrets]
     assert Step(Verb.MOVE_SECRET, "gitea@athens.key", ("was kept with its data",)) in steps
 
 
 @pytest.mark.rule("G2", "G8")
 def test_retained_data_is_not_reported_as_empty() -> None:
-    files = {**INITIAL, "mesh.yaml": INITIAL["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
-    begun = resolved(files)
+    begun = resolved(INITIAL)
     module = INITIAL[MODULE].replace("  database:", "  store:").replace("${database:", "${store:")
-    assert not planned(begun, {**files, MODULE: module})[0].kept, "the database is called as before"
-    fresh, _ = planned(begun, {**files, GITEA: f"fresh: [database, files]\n{INITIAL[GITEA]}"})
+    assert not planned(begun, {**INITIAL, MODULE: module})[0].kept, "the database is called as before"
+    fresh, _ = planned(begun, {**INITIAL, GITEA: f"fresh: [database, files]\n{INITIAL[GITEA]}"})
     assert [each.why[-1] for each in fresh.kept] == 2 * ["unless it already has data"]
 
 
 @pytest.mark.rule("G2", "G8")
 @pytest.mark.parametrize(("node", "module"), [("athens", "gitea"), ("sparta", "postgres")])
 def test_node_rename_changes_no_data(node: str, module: str) -> None:
-    files = {**INITIAL, "mesh.yaml": INITIAL["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
     renamed = {
-        path.replace(node, "corinth"): text.replace(f"@{node}", "@corinth") for path, text in files.items()
+        path.replace(node, "corinth"): text.replace(f"@{node}", "@corinth") for path, text in INITIAL.items()
     }
     renamed["nodes/corinth.yaml"] += f"was: {node}\n"
     renamed[f"assignments/corinth/{module}.yaml"] += f"as: {module}_{node}\n"
-    found, new = planned(resolved(files), renamed)
+    found, new = planned(resolved(INITIAL), renamed)
     plans = [each for planned in found.nodes.values() for each in planned]
     assert node not in found.nodes and {each.change for each in plans} == {"changed"}
     verbs = {step.verb for each in plans for step in each.steps} - {Verb.MOVE_SECRET, Verb.WAIT}

@@ -15,6 +15,7 @@ from gitmesh.core.model.rollout import LEAD_STAGE, REPLICA_STAGE, ModuleRollout,
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
 from gitmesh.core.plan.service_changes import Snapshot
 from gitmesh.core.plan.stages import Bypass, Deployed, plan_stages, with_warnings
+from tests.formats import CURRENT_FORMAT
 
 pytestmark = pytest.mark.rule("G20")
 
@@ -33,7 +34,7 @@ def version(image="1", copies="abc", *, db="db@a", job="migrate", absent="", sto
         return None if node in absent else {f"shop@{node}": own} if node in copies else {}
 
     entry = AssignmentRecord("shop", {}, {"db": db}, replicas={node: {} for node in copies[1:]})
-    record = replace(EMPTY, assignments={lead: entry}, formats="0.5.0")
+    record = replace(EMPTY, assignments={lead: entry}, formats=CURRENT_FORMAT)
     if source:
         part = Part("db", Endpoint(source, "a", "old"), Endpoint(Storage.DATABASE, "a", "shop"))
         transfer = Transfer(id="t1", as_="shop", assignment=lead, parts=(part,))

@@ -101,7 +101,7 @@ CASES = {
         [("capabilities", "SETUID")],
     ),
     "older format": (
-        {"mesh.yaml": {"gitmesh": "0.5.0"}},
+        {},
         {"mesh.yaml": {"gitmesh": "0.4.0"}},
         [("rules-relaxed", "0.4.0")],
     ),

@@ -17,6 +17,7 @@ from gitmesh.core.plan.service_changes import Snapshot
 from gitmesh.core.plan.stages import Bypass, Deployed, plan_stages, with_warnings
 from gitmesh.trust import canonical
 from gitmesh.trust.rollout_state import decode_rollouts, encode_rollouts
+from tests.formats import CURRENT_FORMAT
 
 pytestmark = pytest.mark.rule("G16")
 
@@ -24,7 +25,9 @@ LABELS = {"a": ("early", "canary"), "b": ("early",), "c": ("early",), "x": (), "
 ALL = ["a", "bc", "xyz"]
 
 
-def version(values, *, rolling=False, module="web", provider="db@a", port=80, formats="0.3.0", **by_node):
+def version(
+    values, *, rolling=False, module="web", provider="db@a", port=80, formats=CURRENT_FORMAT, **by_node
+):
     """Return a deployment with one variable per character of `values`. "" is unassigned, None unenrolled."""
 
     def assignments(node):

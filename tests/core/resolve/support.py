@@ -11,9 +11,16 @@ from gitmesh.core.model.refusal import Refusal, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
 from tests.cases.support import HERE, mesh_files
+from tests.formats import with_release
 
 APP = "assignments/athens/app.yaml"
 BASE_CASE = HERE / "resolved" / "the-base"
+MESH_YAML = mesh_files(BASE_CASE)["mesh.yaml"].decode()
+
+
+def base_at(release: str | None, more: str = "") -> dict[str, str]:
+    """Return the change that makes the base mesh name `release`. `more` has further lines of mesh.yaml."""
+    return {"mesh.yaml": with_release(MESH_YAML, release) + more}
 
 
 def resolved(

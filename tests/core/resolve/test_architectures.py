@@ -2,7 +2,7 @@
 
 import pytest
 
-from gitmesh.core.model.format_versions import V0_6, V0_7
+from gitmesh.core.model.format_versions import V0_6
 from gitmesh.core.model.record import EMPTY, to_json
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import Storage
@@ -22,6 +22,7 @@ from tests.core.resolve.transfer_setup import (
     end,
     transfers,
 )
+from tests.formats import CURRENT_RELEASE, with_release
 
 pytestmark = pytest.mark.rule("G8")
 NEW_SERVER = "assignments/athens/postgres.yaml"
@@ -29,10 +30,10 @@ RESTORE = "restore: {point: 4f2a9c1e, request: 1}\n"
 ROOM = {"assignments/sparta/idle.yaml": ""}
 
 
-def machines(release=V0_7, **architectures):
+def machines(release=CURRENT_RELEASE, **architectures):
     """Return a mesh in which sparta, with the server, is x86-64 and athens is arm64."""
     architectures = {"sparta": "x86_64", "athens": "aarch64", "delphi": "aarch64"} | architectures
-    files = {**ROOM, "mesh.yaml": START["mesh.yaml"].replace("0.3.0", release)}
+    files = {**ROOM, "mesh.yaml": with_release(START["mesh.yaml"], release)}
     for name, arch in architectures.items():
         path = f"nodes/{name}.yaml"
         files[path] = BASE[path] + (f"machine: {{arch: {arch}}}\n" if arch else "")

@@ -118,11 +118,11 @@ def test_when_sections_merge_into_one_file() -> None:
 @pytest.mark.parametrize(
     ("commands", "expected"),
     [
-        (["--auto-use"], {"uses": ["database"], "pins": {"database": "postgres@sparta"}}),
+        (["--auto-use"], {"uses": ["database"], "values": {"database.connections": 60}}),
         (["--auto-use --without database"], {"without": ["database"]}),
         (["", "--auto-use"], {}),
         (["--use post", "--auto-use --without post"], {"without": ["post"]}),
-        (["--without post", "--auto-use --use post"], {"uses": ["post"], "pins": {"post": "post@sparta"}}),
+        (["--without post", "--auto-use --use post"], {"uses": ["post"]}),
     ],
 )
 def test_assign_chooses_storage_only_for_a_new_assignment(

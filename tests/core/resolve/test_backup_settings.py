@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4, V0_5, V0_6
+from gitmesh.core.model.format_versions import V0_3, V0_4, V0_5
 from gitmesh.core.model.mesh import Job
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
@@ -14,14 +14,15 @@ from gitmesh.core.resolve.checks.backup_checks import (
     unpaused_replica_warnings,
 )
 from gitmesh.core.resolve.resolver import Resolution
-from tests.core.commit_sequence import MESH, resolve_next
+from tests.core.commit_sequence import resolve_next
 from tests.core.replicated import SHOP_MODULE, shop_mesh
-from tests.core.resolve.support import resolved
+from tests.core.resolve.support import MESH_YAML, base_at, resolved
+from tests.formats import CURRENT_RELEASE
 
 
-def resolve_with(setting: str, release: str = V0_4) -> tuple[Resolution, set[Code]]:
+def resolve_with(setting: str, release: str = CURRENT_RELEASE) -> tuple[Resolution, set[Code]]:
     section = f"backup:\n  url: s3:s3.example.org/bucket\n  {setting}\n"
-    found, codes = resolve_next(EMPTY, {"mesh.yaml": MESH["mesh.yaml"].replace(V0_2, release) + section})
+    found, codes = resolve_next(EMPTY, base_at(release, section))
     return found, codes - {Code.HANDED_MISSING}
 
 
@@ -89,13 +90,13 @@ def test_replicas_with_two_databases_get_a_warning(replicas, second, is_warned):
 @pytest.mark.parametrize(
     ("setting", "release", "codes"),
     [
-        ("continuous: 7d", V0_6, set()),
+        ("continuous: 7d", CURRENT_RELEASE, set()),
         ("continuous: 7d", V0_5, {Code.RELEASE_NEEDED}),
-        ("continuous: 7d\n  append-only: true", V0_6, {Code.SCHEMA}),
-        ("continuous: 7d\n  exclude: [app.database]", V0_6, {Code.SCHEMA}),
-        ("continuous: 7d\n  exclude: [app]", V0_6, {Code.SCHEMA}),
-        ("continuous: 7d\n  exclude: [app.data]", V0_6, set()),
-        ("continuous: 7d\n  exclude: [app.database, postgres]", V0_6, set()),
+        ("continuous: 7d\n  append-only: true", CURRENT_RELEASE, {Code.SCHEMA}),
+        ("continuous: 7d\n  exclude: [app.database]", CURRENT_RELEASE, {Code.SCHEMA}),
+        ("continuous: 7d\n  exclude: [app]", CURRENT_RELEASE, {Code.SCHEMA}),
+        ("continuous: 7d\n  exclude: [app.data]", CURRENT_RELEASE, set()),
+        ("continuous: 7d\n  exclude: [app.database, postgres]", CURRENT_RELEASE, set()),
     ],
 )
 def test_continuous_backups_refuse_what_they_cannot_honour(setting, release, codes):
@@ -103,9 +104,9 @@ def test_continuous_backups_refuse_what_they_cannot_honour(setting, release, cod
 
 
 def test_before_release_needs_its_format_and_storage_and_names_no_node():
-    assert resolve_with("before-release: [app]")[1] == {Code.RELEASE_NEEDED}
-    assert resolve_with("before-release: [app@athens]", V0_6)[1] == {Code.SCHEMA}
-    without_storage = MESH["mesh.yaml"].replace(V0_2, V0_6) + "backup: {before-release: [app]}\n"
+    assert resolve_with("before-release: [app]", V0_4)[1] == {Code.RELEASE_NEEDED}
+    assert resolve_with("before-release: [app@athens]")[1] == {Code.SCHEMA}
+    without_storage = MESH_YAML + "backup: {before-release: [app]}\n"
     assert resolve_next(EMPTY, {"mesh.yaml": without_storage})[1] == {Code.SCHEMA}
 
 
@@ -119,7 +120,7 @@ def test_before_release_needs_its_format_and_storage_and_names_no_node():
     ],
 )
 def test_before_release_warns_if_it_protects_nothing(setting, has_job, warnings):
-    found, codes = resolve_with(f"before-release: {setting}", V0_6)
+    found, codes = resolve_with(f"before-release: {setting}")
     app = found.mesh.modules["app"]
     name, container = next(iter(app.containers.items()))
     jobs = {"migrate": Job("migrate", app.at, "release", "like", name, container)} if has_job else {}
@@ -131,7 +132,7 @@ def test_before_release_warns_if_it_protects_nothing(setting, has_job, warnings)
 
 
 def test_a_postgresql_image_from_a_mirror_is_covered():
-    mesh = resolve_with("continuous: 7d", V0_6)[0].mesh
+    mesh = resolve_with("continuous: 7d")[0].mesh
     module, image = mesh.modules["postgres"], "mirror.example.org:5000/hub/postgres:17"
     copied = replace(
         module, containers={name: replace(x, image=image) for name, x in module.containers.items()}
@@ -140,7 +141,7 @@ def test_a_postgresql_image_from_a_mirror_is_covered():
 
 
 def test_only_a_known_postgresql_image_that_is_not_excluded_is_covered():
-    mesh = resolve_with("continuous: 7d", V0_6)[0].mesh
+    mesh = resolve_with("continuous: 7d")[0].mesh
     assert (why_no_log(mesh, "postgres@sparta"), why_no_log(mesh, "app@athens")) == ("", None)
     module = mesh.modules["postgres"]
     fork = {name: replace(each, image="example.org/fork:1") for name, each in module.containers.items()}

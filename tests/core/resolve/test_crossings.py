@@ -2,11 +2,13 @@
 
 import pytest
 
+from gitmesh.core.model.format_versions import V0_3
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
+from tests.core.resolve.support import base_at
 from tests.core.resolve.test_instances import BASE, DEFINITION, MODULE, accepted, codes
 
-MESH = BASE["mesh.yaml"].decode() + "gitmesh: '0.4.0'\n"
+MESH = BASE["mesh.yaml"].decode()
 HANDED = "id: ENC[a]\nvalue: ENC[b]\nsops: {mac: 'ENC[c]'}\n"
 OWN = {"assignments/delphi/db.yaml": "module: postgres\nenvironment: staging\n"}
 SHARED = {"assignments/sparta/postgres.yaml": "holds: [mesh-store]\nshared: true\n"}
@@ -118,8 +120,8 @@ def test_supplied_secret_crosses_only_if_shared(name, values, settings):
         SHARED,
         {"assignments/delphi/postgres.yaml": "environment: staging"},
         {"values/app.yaml": "environments: {production: {workers: 1}}"},
-        {"mesh.yaml": BASE["mesh.yaml"].decode() + "shared-secrets: [token]"},
+        base_at(V0_3, "shared-secrets: [token]"),
     ],
 )
 def test_keys_need_the_new_formats(files):
-    assert codes({"mesh.yaml": BASE["mesh.yaml"].decode()} | files) == [Code.RELEASE_NEEDED]
+    assert codes(base_at(V0_3) | files) == [Code.RELEASE_NEEDED]

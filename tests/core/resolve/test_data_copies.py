@@ -9,6 +9,7 @@ import pytest
 
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.declare.inputs import digest_inputs
+from gitmesh.core.model.format_versions import V0_3
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
@@ -16,13 +17,14 @@ from gitmesh.report.plans.plan import as_json
 from tests.cli.commands.backup_setup import MODULE
 from tests.core.commit_sequence import declared, resolve_next
 from tests.core.resolve.transfer_setup import START, deploy
+from tests.formats import with_release
 from tests.real import PROJECT
 
 pytestmark = pytest.mark.rule("G8")
 SOURCE, TARGET = "assignments/athens/notes.yaml", "assignments/sparta/test.yaml"
 STAGING, KEY = "module: notes\nenvironment: staging\n", "keys-from: {key: notes_athens}\n"
 MESH = {
-    "mesh.yaml": START["mesh.yaml"].replace("0.3.0", "0.4.0"),
+    "mesh.yaml": START["mesh.yaml"],
     "modules/notes/module.yaml": MODULE,
     SOURCE: "",
     TARGET: STAGING,
@@ -110,7 +112,10 @@ def test_refusals(first, case):
 
 def test_older_formats_are_refused():
     found, _ = resolve_next(
-        Record(), START, MESH, {"mesh.yaml": START["mesh.yaml"], TARGET: STAGING + copy() + KEY}
+        Record(),
+        START,
+        MESH,
+        {"mesh.yaml": with_release(START["mesh.yaml"], V0_3), TARGET: STAGING + copy() + KEY},
     )
     gated = {each.at.keys for each in found.refusals if each.code is Code.RELEASE_NEEDED}
     assert gated >= {("restore",), ("keys-from",)}

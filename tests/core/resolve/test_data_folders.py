@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.refusal import Code
 from tests.core.commit_sequence import Changes, deploy_first, deploy_next, resolve_next
+from tests.core.resolve.support import base_at
 from tests.core.resolve.test_upgrades import DATA, HELD, MESH, STORE, placed, postgres
 
 pytestmark = pytest.mark.rule("G8")
@@ -58,12 +60,13 @@ def test_equivalent_folder_is_accepted(was: str, now: str) -> None:
 def test_folder_may_change_during_move_or_upgrade() -> None:
     record = deploy_first(MESH, OLD)
     deploy_next(record, MESH, DEEPER, placed("/srv/pg"))
-    upgrade = deploy_next(record, MESH, changed(DEEPER, ":17.6", ":18.1"), placed("/srv/pg"))
+    upgrade = deploy_next(record, MESH, changed(postgres("18.1"), PGDATA, f"{PGDATA}/pg"), placed("/srv/pg"))
     deploy_next(upgrade, MESH, OLD)
 
 
 def test_record_without_folders_resolves() -> None:
-    deploy_next(deploy_first(OLD), DEEPER)
+    first = base_at(FIRST_RELEASE)
+    deploy_next(deploy_first(first, OLD), first, DEEPER)
     record = deploy_first(MESH, OLD)
     without = {id_: replace(each, folders={}) for id_, each in record.assignments.items()}
     deploy_next(replace(record, assignments=without), MESH, DEEPER)

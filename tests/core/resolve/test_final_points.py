@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.backup import BackupSettings, saved_fact
-from gitmesh.core.model.format_versions import V0_4, V0_5
+from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.mesh import Keys
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
@@ -16,11 +16,12 @@ from gitmesh.core.resolve.resolver import resolve
 from gitmesh.deploy.replay import _candidate_records
 from gitmesh.repo.load.commit import load
 from tests.core.resolve.test_previews import CACHE, FILES, previews
+from tests.formats import CURRENT_RELEASE
 
 SHOP, IDENTITY = {"assignments/athens/shop.yaml": ""}, "shop_athens"
 
 
-def resolved(record, changes, release=V0_5, exclude=(), state="active"):
+def resolved(record, changes, release=CURRENT_RELEASE, exclude=(), state="active"):
     mesh, _ = load({path: text.encode() for path, text in (FILES | changes).items() if text}, CACHE)
     node = replace(mesh.nodes["athens"], keys=Keys(sign="sign", seal="seal", epoch=1), state=state)
     backup = BackupSettings(url="rest:https://backup.example.org", exclude=exclude)

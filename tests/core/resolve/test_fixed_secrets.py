@@ -5,11 +5,14 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.record import FixedSecret, Record
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from tests.core.commit_sequence import APP_VALUES, MESH, MOVED, deploy_next, resolve_next
+from tests.core.commit_sequence import APP_VALUES, MESH, MOVED, deploy_first, deploy_next, resolve_next
+from tests.core.resolve.support import base_at
 from tests.core.resolve.test_requirement_renames import APP, MODULE
+from tests.formats import CURRENT_RELEASE
 
 OWN = "app@athens"
 
@@ -50,7 +53,7 @@ def test_replacing_fixed_secret_requires_was_or_fresh(before: dict[str, str]) ->
 def test_initial_fresh_does_not_regenerate_key_later() -> None:
     """`fresh: true` stays in its file, and older records did not count it."""
     everything = {"assignments/athens/app.yaml": APP_VALUES + "fresh: true\n"}
-    old = replace(deploy_next(Record(), NEVER, everything), gitmesh="0.2.0")
+    old = replace(deploy_first(base_at(FIRST_RELEASE), NEVER, everything), gitmesh=CURRENT_RELEASE)
     assert deploy_next(old, MESH, NEVER, everything).of(OWN).begun == {"data": 1, "database": 1}
 
 
@@ -83,13 +86,14 @@ def test_removed_secret_stays_in_record() -> None:
 
 
 def test_old_records_have_no_fixed_secrets() -> None:
-    old = deploy_next(Record(), NEVER)
+    first = base_at(FIRST_RELEASE)
+    old = deploy_first(first, NEVER)
     assert not old.of(OWN).secrets
     fresh = {"assignments/athens/app.yaml": APP_VALUES + "fresh: [key]\n"}
-    assert resolve_next(old, NEVER, fresh)[1] == {Code.RELEASE_NEEDED}, (
+    assert resolve_next(old, first, NEVER, fresh)[1] == {Code.RELEASE_NEEDED}, (
         "it would be made anew whenever it counts"
     )
-    new = deploy_next(replace(old, gitmesh="0.2.0"), MESH, NEVER)
+    new = deploy_next(replace(old, gitmesh=CURRENT_RELEASE), MESH, NEVER)
     assert new.of(OWN).secrets == {"key": FixedSecret("alnum", 43)}
 
 

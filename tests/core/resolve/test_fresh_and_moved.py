@@ -61,7 +61,7 @@ def test_move_after_unconfirmed_move_records_both_locations(unassigned: bool) ->
     placed = f"{STAYS}place: {{data: /srv/app}}\n"
     record = deploy_next(deploy_first(TWO_PROVIDERS, AT_SPARTA), with_confirmations(APP, placed, "data"))
     if unassigned:
-        record = deploy_next(record, {**TWO_PROVIDERS, APP: None, "mesh.yaml": f"{DROP}gitmesh: '0.2.0'\n"})
+        record = deploy_next(record, {**TWO_PROVIDERS, APP: None, "mesh.yaml": DROP})
     record = deploy_next(record, with_confirmations(MOVED, f"{placed}as: app_athens\n", "data"))
     entry, first = record.of("app@delphi"), DataOrigin("athens", "/var/lib/mesh/app/data")
     assert (entry.moving["data"], entry.unconfirmed["data"]) == (DataOrigin("athens", "/srv/app"), (first,))

@@ -3,14 +3,16 @@
 import pytest
 
 from gitmesh.core.declare.declarations import build_declarations
-from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4
+from gitmesh.core.model.format_versions import V0_3
 from gitmesh.core.model.image_versions import tag_of
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from tests.core.commit_sequence import MESH, resolve_next
+from tests.core.commit_sequence import resolve_next
+from tests.core.resolve.support import base_at
 from tests.core.resolve.test_upgrades import HELD, STORE, postgres
 from tests.core.resolve.transfer_setup import START
+from tests.formats import CURRENT_RELEASE
 
 OLD, NEW = f"sha256:{'a' * 64}", f"sha256:{'b' * 64}"
 FILE = "assignments/athens/tool.yaml"
@@ -30,9 +32,9 @@ jobs:
 """
 
 
-def files(images="", formats=V0_4):
+def files(images="", formats=CURRENT_RELEASE):
     return {
-        "mesh.yaml": MESH["mesh.yaml"].replace(V0_2, formats),
+        **base_at(formats),
         "modules/tool/module.yaml": TOOL,
         FILE: f"images: {{{images}}}\n",
         "assignments/sparta/tool.yaml": "{}\n",
@@ -56,7 +58,7 @@ def test_an_override_changes_one_assignment_and_is_guarded():
 
 
 def test_an_override_upgrades_only_its_own_database_server():
-    enrolled = {**START, "mesh.yaml": START["mesh.yaml"].replace(V0_3, V0_4)}
+    enrolled = START
     first, _ = resolve_next(EMPTY, enrolled, postgres("17.6"))
     override = {STORE: f"{HELD}images: {{postgres: '18.1@{NEW}'}}\n"}
     second, codes = resolve_next(first.record, enrolled, postgres("17.6"), override)

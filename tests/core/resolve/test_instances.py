@@ -4,10 +4,11 @@ import pytest
 
 from gitmesh.catalogue.lint import lint
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs
+from gitmesh.core.model.format_versions import V0_3
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from tests.cases.support import mesh_files
-from tests.core.resolve.support import APP, BASE_CASE, resolved
+from tests.core.resolve.support import APP, BASE_CASE, base_at, resolved
 
 BASE = mesh_files(BASE_CASE)
 MODULE = "modules/app/module.yaml"
@@ -21,18 +22,14 @@ def instance(name, module="app", node="athens"):
     return {f"assignments/{node}/{name}.yaml": text}
 
 
-def resolve(changes, record=None):
-    return resolved({"mesh.yaml": BASE["mesh.yaml"].decode() + "gitmesh: '0.4.0'\n", **changes}, record)
-
-
 def accepted(changes, record=None):
-    resolution, refusals = resolve(changes, record)
+    resolution, refusals = resolved(changes, record)
     assert refusals == ()
     return resolution
 
 
 def codes(changes, record=None):
-    return [each.code for each in resolve(changes, record)[1]]
+    return [each.code for each in resolved(changes, record)[1]]
 
 
 def test_similar_long_names_share_nothing():
@@ -61,12 +58,12 @@ def test_similar_long_names_share_nothing():
     ],
 )
 def test_one_mistake_gives_one_refusal(changes, code, file):
-    _, refusals = resolve(instance("blog") | instance("news") | changes)
+    _, refusals = resolved(instance("blog") | instance("news") | changes)
     assert [(each.code, each.at.file) for each in refusals] == [(code, file)]
 
 
 def test_older_formats_refuse_instances():
-    assert [each.code for each in resolved(instance("blog"))[1]] == [Code.RELEASE_NEEDED]
+    assert [each.code for each in resolved(base_at(V0_3) | instance("blog"))[1]] == [Code.RELEASE_NEEDED]
 
 
 def test_lint_reports_a_module_once():
@@ -112,5 +109,5 @@ def test_only_the_same_module_can_be_a_renamed_instance():
 
 def test_deployed_service_keeps_its_fixed_port():
     fixed = {MODULE: DEFINITION.replace("listens: 3000", "listens: 3000, number: 3000")}
-    _, refusals = resolve(fixed | instance("album"), accepted(fixed).record)
+    _, refusals = resolved(fixed | instance("album"), accepted(fixed).record)
     assert [(each.code, each.subject) for each in refusals] == [(Code.PORT_HELD, "album@athens.http")]

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from gitmesh.core.model.format_versions import V0_2
 from gitmesh.core.model.refusal import Code
-from tests.core.commit_sequence import MESH, declared, deploy_first, resolve_next
+from tests.core.commit_sequence import declared, deploy_first, resolve_next
+from tests.core.resolve.support import base_at
 from tests.core.resolve.test_routes import APP, resolved
+from tests.formats import CURRENT_RELEASE
 from tests.real import PROJECT
 
 CASE = PROJECT / "tests/cases/refused/issuer-untrusted--local-name"
@@ -14,10 +17,10 @@ FILES = {str(each.relative_to(CASE)): each.read_text() for each in CASE.rglob("*
 
 
 @pytest.mark.rule("B23")
-@pytest.mark.parametrize(("release", "names"), [("0.3.0", ["sso.example.org"]), ("0.2.0", [])])
+@pytest.mark.parametrize(("release", "names"), [(CURRENT_RELEASE, ["sso.example.org"]), (V0_2, [])])
 def test_only_clients_resolve_the_issuer_to_the_edge(release: str, names: list[str]) -> None:
     files = FILES | {
-        "mesh.yaml": MESH["mesh.yaml"].replace("0.2.0", release),
+        **base_at(release),
         "assignments/sparta/sso.yaml": "values: {web.name: SSO.example.org.}\n",
     }
     found, _ = resolve_next(deploy_first(files), files)

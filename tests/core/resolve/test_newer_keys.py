@@ -3,11 +3,13 @@
 import pytest
 
 from gitmesh.core.model.format_keys import KEY_RELEASES, KeyScope
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_3, V0_4, V0_5, V0_6
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_3, V0_4, V0_5
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.yaml.edit import put
-from tests.core.commit_sequence import MESH, resolve_next
+from tests.core.commit_sequence import resolve_next
+from tests.core.resolve.support import base_at
+from tests.formats import CURRENT_RELEASE
 from tests.template import refusals_of, template
 
 MODULE = f"module: tool\ncontainers:\n  tool:\n    image: docker.io/library/tool:1@sha256:{'a' * 64}\n"
@@ -15,7 +17,7 @@ MODULE = f"module: tool\ncontainers:\n  tool:\n    image: docker.io/library/tool
 
 def refusals(option: str, release: str) -> set[Code]:
     files = {
-        "mesh.yaml": MESH["mesh.yaml"].replace(V0_2, release),
+        **base_at(release),
         "modules/tool/module.yaml": f"{MODULE}    {option}\n",
         "assignments/athens/tool.yaml": "{}\n",
     }
@@ -55,9 +57,9 @@ def test_dropping_capabilities_needs_its_release_but_no_grant(job):
 @pytest.mark.parametrize(
     ("ask", "release", "codes"),
     [
-        ("exclusive: true", V0_6, set()),
+        ("exclusive: true", CURRENT_RELEASE, set()),
         ("exclusive: true", V0_5, {Code.RELEASE_NEEDED}),
-        ("exclusive: false", V0_6, {Code.FIELD_UNREAD}),
+        ("exclusive: false", CURRENT_RELEASE, {Code.FIELD_UNREAD}),
     ],
 )
 def test_exclusive_redis_database_needs_its_release_but_no_prefix(ask, release, codes):

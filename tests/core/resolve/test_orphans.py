@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.data.orphans import MAX_PURGED
 from gitmesh.core.declare.declarations import build_declarations
+from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.record import Orphan, PurgedResource
 from gitmesh.core.model.refusal import Code
 from tests.cases.support import mesh_files
@@ -21,6 +22,7 @@ from tests.core.commit_sequence import (
     resolve_next,
 )
 from tests.core.resolve.support import APP, BASE_CASE
+from tests.formats import with_release
 
 
 @pytest.mark.rule("D5")
@@ -40,8 +42,8 @@ def test_orphans_are_reclaimed_and_ids_never_reused() -> None:
             "app_athens",
         ),
     }
-    newer = {**gone, "mesh.yaml": DROP + "gitmesh: '0.2.0'\n"}
-    for since, told in ((gone, {}), (newer, {"app_athens": "app@athens.database"})):
+    older = {**gone, "mesh.yaml": with_release(DROP, FIRST_RELEASE)}
+    for since, told in ((older, {}), (gone, {"app_athens": "app@athens.database"})):
         left = (
             declared(resolve_next(deploy_first(MESH), since)[0], "sparta")
             .assignments["postgres@sparta"]
@@ -87,7 +89,9 @@ def test_fresh_assignment_does_not_reclaim_orphans() -> None:
     record = deploy_next(deploy_first(), {APP: None, "mesh.yaml": DROP})
     assert resolve_next(record, {APP: APP_VALUES + "fresh: true\n"})[1] == {Code.ORPHAN_FOUND}
     purged = deploy_next(record, {APP: None, "purges.yaml": "[o1, o2]\n"})
-    assert not deploy_next(purged, {APP: APP_VALUES + "fresh: true\n"}).orphans
+    fresh = {APP: APP_VALUES + "fresh: true\n"}
+    assert resolve_next(purged, fresh)[1] == {Code.ORPHAN_FOUND}, "no node has confirmed the purge"
+    assert not deploy_next(apply_confirmations(purged, ["o1", "o2"]), fresh).orphans
 
 
 @pytest.mark.rule("D5")
@@ -98,7 +102,8 @@ def test_purge_is_declared_while_listed() -> None:
     assert sum("o2" in each.purging for each in build_declarations(resolution).values()) == 1
     assert set(declared(resolution, record.orphans["o2"].node).purging) == {"o2"}
     assert set(purging.orphans) == {"o1"} and set(purging.purging) == {"o2"}
-    gone = deploy_next(purging, {APP: None})
+    assert set(deploy_next(purging, {APP: None}).orphans) == {"o1", "o2"}, "no node has confirmed the purge"
+    gone = deploy_next(apply_confirmations(purging, ["o2"]), {APP: None})
     assert set(gone.orphans) == {"o1"} and not gone.purging
     assert gone.next_orphan == 3, "an id is never given twice"
     assert resolve_next(gone, {APP: None, "purges.yaml": "[o2]\n"})[1] == {Code.PURGE_REFUSED}
@@ -112,7 +117,7 @@ def test_purge_is_declared_while_listed() -> None:
 
 @pytest.mark.rule("D5")
 def test_recent_purges_are_recorded_until_name_is_reused() -> None:
-    gone = {APP: None, "mesh.yaml": DROP + "gitmesh: '0.2.0'\n"}
+    gone = {APP: None, "mesh.yaml": DROP}
     record = deploy_next(deploy_next(deploy_first(MESH), gone), {**gone, "purges.yaml": "[o2]\n"})
     assert not record.purged, "it is not gone yet"
     older = tuple(PurgedResource("postgres-database", f"a{n}", "a@athens.db") for n in range(MAX_PURGED))

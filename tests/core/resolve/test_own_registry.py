@@ -5,11 +5,12 @@ from msgspec.structs import replace
 
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs
 from gitmesh.core.model.backup import RemovedState
-from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4
+from gitmesh.core.model.format_versions import V0_3
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.kept_images import PREVIOUS_IMAGES
 from tests.core.commit_sequence import MESH, declared, resolve_next
+from tests.formats import CURRENT_RELEASE
 from tests.template import bundled_module
 
 HOST, ID, MODULE = "registry.example.org", "registry@sparta", "modules/registry/module.yaml"
@@ -24,7 +25,7 @@ def digest(number):
 def files(release=1):
     return {
         **{path: blob.decode() for path, blob in bundled_module("registry").items()},
-        "mesh.yaml": MESH["mesh.yaml"].replace(V0_2, V0_4),
+        **MESH,
         REGISTRY: f"values: {{web.name: {HOST}}}\n",
         "modules/shop/module.yaml": "module: shop\n"
         f"containers: {{web: {{image: '{HOST}/shop:v@{digest(release)}'}}}}\n",
@@ -96,7 +97,7 @@ def test_new_port_affects_the_nodes_that_pull():
 @pytest.mark.parametrize(
     ("path", "old", "new", "code"),
     [
-        ("mesh.yaml", V0_4, V0_3, Code.RELEASE_NEEDED),
+        ("mesh.yaml", CURRENT_RELEASE, V0_3, Code.RELEASE_NEEDED),
         (MODULE, "node:", "other:", Code.SCHEMA),
         (MODULE, "docker.io", HOST, Code.CYCLE),
     ],

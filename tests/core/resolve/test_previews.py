@@ -5,7 +5,7 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.catalogue.bundled import release_files, without_newer_keys
+from gitmesh.catalogue.bundled import release_files
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.backup import BackupSettings
@@ -26,10 +26,10 @@ BUNDLED = ("contracts/", *(f"modules/{each}/" for each in ("caddy", "postgres", 
 FILES = {
     **{
         path: re.sub(r"(?m)^(    image: [^@\s]+)$", rf"\1@sha256:{'0' * 64}", blob.decode())
-        for path, blob in without_newer_keys(release_files(), "0.4.0").items()
+        for path, blob in release_files().items()
         if path.startswith(BUNDLED)
     },
-    "mesh.yaml": SMALL["mesh.yaml"] + "gitmesh: '0.4.0'\ndomain: example.org\n",
+    "mesh.yaml": SMALL["mesh.yaml"] + "domain: example.org\n",
     "nodes/athens.yaml": "address: 10.7.0.11\n",
     MODULE: f"""\
 module: shop
@@ -61,6 +61,12 @@ CACHE = Cache()
 def previews(*numbers, more=""):
     text = "disposable: {of: stage, expires: '2027-01-08T12:00:00Z'}\n" + more
     return {f"assignments/athens/stage-pr-{each}.yaml": text for each in numbers}
+
+
+HOST_JOB = {
+    MODULE: FILES[MODULE] + "jobs: {clean: {at: daily, host: [/bin/true]}}\n",
+    **{path: FILES[path] + "\ngrants: [host-job]\n" for path in ("assignments/athens/shop.yaml", STAGE)},
+}
 
 
 def edited(path, old, new):
@@ -127,7 +133,7 @@ def test_sign_on_still_restarts_for_its_own_files():
         {STAGE: None},
         edited(STAGE, "staging", "production"),
         edited(MODULE, "listens: 8000", "listens: 8000, reach: public"),
-        {MODULE: FILES[MODULE] + "jobs: {clean: {at: daily, host: [/bin/true]}}\n"},
+        HOST_JOB,
         previews(1, more="place: {data: /srv/shop}"),
         previews(1, more="shared: true"),
     ],
@@ -171,17 +177,16 @@ def test_inherited_mistake_is_refused_once_in_the_template(line, code):
 
 
 def test_preview_cannot_serve_a_path_of_its_template():
-    strict = edited("mesh.yaml", "0.4.0", "0.5.0")
-    resolved(strict | previews(1))
+    resolved(previews(1))
     below_template = previews(1, more="values: {web.name: stage.example.org, web.path: /preview}")
-    resolved(strict | below_template, refused=[Code.NAME_HELD])
+    resolved(below_template, refused=[Code.NAME_HELD])
 
 
 @pytest.mark.parametrize(("production", "staging"), [("*.a", "b.a"), ("b.a", "*.a")])
 def test_wildcard_cannot_cover_a_name_of_another_environment(production, staging):
     values = "values: {{web.name: {1}.org, web.aliases: ['{0}.org'], web.path: /{1}, web.certificate: tls}}\n"
     changes = {
-        "mesh.yaml": FILES["mesh.yaml"].replace("0.4.0", "0.5.0") + "shared-secrets: [tls]\n",
+        "mesh.yaml": FILES["mesh.yaml"] + "shared-secrets: [tls]\n",
         "handed/tls.yaml": HANDED,
         "assignments/athens/shop.yaml": values.format(production, "shop"),
         STAGE: "module: shop\nenvironment: staging\nas: stage\n" + values.format(staging, "stage"),

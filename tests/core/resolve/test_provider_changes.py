@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import ProvisionSpec
+from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.record import EMPTY, Arrival, DataOrigin, Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
@@ -27,7 +28,7 @@ from tests.core.commit_sequence import (
     deploy_next,
     resolve_next,
 )
-from tests.core.resolve.support import APP, BASE_CASE
+from tests.core.resolve.support import APP, BASE_CASE, base_at
 
 
 @pytest.mark.rule("G8")
@@ -220,7 +221,7 @@ def test_fresh_restarts_lost_directory() -> None:
 
 @pytest.mark.rule("G8")
 def test_provider_change_is_refused_in_older_formats() -> None:
-    old = {STORE: "uses: []\n"}
+    old = {**base_at(FIRST_RELEASE), STORE: "uses: []\n"}
     before = deploy_first(old, AT_SPARTA)
     found, codes = resolve_next(before, old, {APP: PINNED})
     assert codes == {Code.MOVE_UNSAID}
@@ -248,7 +249,8 @@ def test_directory_move_stays_declared_in_later_deploys() -> None:
     assert told(deploy_next(before, MESH, moves()), MESH, said)
     assert told(deploy_next(before, MESH, said), MESH, moves()), "the word may be tidied away"
     assert not told(deploy_next(before, MESH, said), MESH, moves("fresh: [data]\n"))
-    assert not told(deploy_first(), moves("moved: {data: true}\n")), "older nodes refuse the key"
+    first = base_at(FIRST_RELEASE)
+    assert not told(deploy_first(first), first, moves("moved: {data: true}\n")), "older nodes refuse the key"
 
 
 @pytest.mark.rule("G8", "D5")
@@ -281,7 +283,7 @@ def test_external_database_starts_empty_only_with_fresh(word: str) -> None:
 
 
 def test_unsupported_or_unsafe_source_is_refused() -> None:
-    assert resolve_next(EMPTY, {APP: APP_VALUES + FROM})[1] == {Code.RELEASE_NEEDED}
+    assert resolve_next(EMPTY, base_at(FIRST_RELEASE), {APP: APP_VALUES + FROM})[1] == {Code.RELEASE_NEEDED}
     assert resolve_next(EMPTY, MESH, {APP: APP_VALUES + FROM.replace("{database:", "{data:")})[1] == {
         Code.KEY_UNKNOWN
     }

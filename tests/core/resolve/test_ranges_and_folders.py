@@ -3,7 +3,7 @@
 import pytest
 
 from gitmesh.core.declare.network import published_network
-from gitmesh.core.model.format_versions import V0_2, V0_4, V0_5
+from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.isolation import Port
 from gitmesh.core.model.port_range import occupied_ports
 from gitmesh.core.model.record import EMPTY
@@ -22,8 +22,9 @@ from gitmesh.host.runtimes.base import FILES, container_files
 from gitmesh.host.runtimes.run_options import build_run_options
 from gitmesh.repo.load.commit import load
 from tests.cases.support import mesh_files
-from tests.core.commit_sequence import MESH, declared
-from tests.core.resolve.support import BASE_CASE
+from tests.core.commit_sequence import declared
+from tests.core.resolve.support import BASE_CASE, MESH_YAML
+from tests.formats import CURRENT_RELEASE, with_release
 
 ID, IMAGE = "tool@athens", f"docker.io/library/tool:1@sha256:{'a' * 64}"
 RANGE = "number: 10000-10100, protocol: udp, reach: public"
@@ -42,11 +43,11 @@ def tool(container="tty: false", port="", site=SITE, assignment="{}", name="tool
     }
 
 
-def with_base(files, release=V0_5):
-    return mesh_files(BASE_CASE) | {"mesh.yaml": MESH["mesh.yaml"].replace(V0_2, release).encode()} | files
+def with_base(files, release=CURRENT_RELEASE):
+    return mesh_files(BASE_CASE) | {"mesh.yaml": with_release(MESH_YAML, release).encode()} | files
 
 
-def resolved(files, refused=(), release=V0_5):
+def resolved(files, refused=(), release=CURRENT_RELEASE):
     mesh, refusals = load(with_base(files, release))
     resolution = resolve(mesh, EMPTY)
     assert [each.code for each in (*refusals, *resolution.refusals)] == list(refused)

@@ -99,5 +99,6 @@ def test_module_name_mesh_is_reserved() -> None:
 def test_host_job_needs_no_registry() -> None:
     edge = mesh_files(BASE_CASE)["modules/edge/module.yaml"].decode()
     job = "jobs:\n  trim: {at: daily, host: [fstrim, '/']}\n"
-    found = declarations({**HUB, "modules/edge/module.yaml": edge + job})["delphi"].registries
+    granted = {"assignments/delphi/edge.yaml": "holds: [mesh-edge]\ngrants: [host-job]\n"}
+    found = declarations({**HUB, **granted, "modules/edge/module.yaml": edge + job})["delphi"].registries
     assert found.keys() == {"docker.io"}

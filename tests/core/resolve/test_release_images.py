@@ -1,14 +1,16 @@
 """Release jobs need format 0.4.0 and their own container, and the record keeps their images in order."""
 
-from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4
+from gitmesh.core.model.format_versions import V0_3
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
-from tests.core.commit_sequence import MESH, resolve_next
+from tests.core.commit_sequence import resolve_next
+from tests.core.resolve.support import base_at
+from tests.formats import CURRENT_RELEASE
 
 
-def files(digit: str = "a", where: str = "like", formats: str = V0_4) -> dict[str, str]:
+def files(digit: str = "a", where: str = "like", formats: str = CURRENT_RELEASE) -> dict[str, str]:
     return {
-        "mesh.yaml": MESH["mesh.yaml"].replace(V0_2, formats),
+        **base_at(formats),
         "modules/tool/module.yaml": "module: tool\n"
         f"containers: {{tool: {{image: 'docker.io/library/tool:1@sha256:{digit * 64}'}}}}\n"
         f"jobs: {{migrate: {{at: release, {where}: tool, command: [migrate]}}}}\n",

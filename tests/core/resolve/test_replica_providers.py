@@ -11,7 +11,7 @@ from gitmesh.assess.uses import uses_of
 from gitmesh.assess.what_if import private_queues
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs, select_nodes
-from gitmesh.core.model.format_versions import V0_5, V0_6
+from gitmesh.core.model.format_versions import V0_5
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
@@ -20,13 +20,14 @@ from gitmesh.core.resolve.checks.redis_capacity import full_redis_warnings, igno
 from tests.cases.support import mesh_files
 from tests.core.replicated import SHOP, SHOP_MODULE, accepted, declared_specs, shop_file, shop_mesh
 from tests.core.resolve.support import BASE_CASE, resolved
+from tests.formats import CURRENT_RELEASE, with_release
 from tests.template import bundled_module, template
 
 pytestmark = pytest.mark.rule("B26")
 QUEUE = "queue: {module: redis, exclusive: true}"
 
 
-def mesh(*replicas, requires="", release=V0_6, **settings):
+def mesh(*replicas, requires="", release=CURRENT_RELEASE, **settings):
     bundled = {path: blob for path, blob in template().items() if path.startswith("contracts/")}
     bundled |= bundled_module("redis") | bundled_module("prometheus")
     files = shop_mesh(*replicas, **settings) | {path: blob.decode() for path, blob in bundled.items()}
@@ -36,7 +37,7 @@ def mesh(*replicas, requires="", release=V0_6, **settings):
     if requires == QUEUE:
         module = module.replace("      NODE:", "      REDIS_URL_FILE: {file: '${queue:url}'}\n      NODE:")
     return files | {
-        "mesh.yaml": files["mesh.yaml"].replace(V0_5, release),
+        "mesh.yaml": with_release(files["mesh.yaml"], release),
         "modules/shop/module.yaml": module,
         "assignments/delphi/redis.yaml": "",
         "assignments/delphi/prometheus.yaml": "",
@@ -212,9 +213,9 @@ def test_sticky_route_needs_its_release():
 @pytest.mark.parametrize(
     ("contract", "release", "revoked", "nodes"),
     [
-        ("scrape", V0_6, False, ["athens", "sparta"]),
-        ("scrape-token", V0_6, False, ["athens", "sparta"]),
-        ("scrape-token", V0_6, True, ["athens"]),
+        ("scrape", CURRENT_RELEASE, False, ["athens", "sparta"]),
+        ("scrape-token", CURRENT_RELEASE, False, ["athens", "sparta"]),
+        ("scrape-token", CURRENT_RELEASE, True, ["athens"]),
         ("scrape", V0_5, False, ["athens"]),
     ],
 )

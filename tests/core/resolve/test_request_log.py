@@ -13,6 +13,7 @@ from gitmesh.core.resolve.checks.routes import request_log_warnings
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from tests.core.resolve.test_edge_api import template
+from tests.formats import CURRENT_RELEASE
 
 
 def loaded(value="true", **options):
@@ -33,7 +34,7 @@ def test_setting_changes_only_the_adapters_options():
 
 @pytest.mark.parametrize(
     ("value", "release", "is_refused"),
-    [("true", "0.4.0", True), ("false", "0.4.0", False), ("7", "0.5.0", True)],
+    [("true", "0.4.0", True), ("false", "0.4.0", False), ("7", CURRENT_RELEASE, True)],
 )
 def test_setting_is_validated(value, release, is_refused):
     mesh, wrong = loaded(value, release=release)

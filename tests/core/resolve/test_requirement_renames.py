@@ -5,12 +5,14 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code, Drop, Put
 from gitmesh.core.resolve.requirement_renames import unused_data_warnings
 from tests.cases.support import mesh_files
 from tests.core.commit_sequence import APP_VALUES, MESH, declared, deploy_next, resolve_next
-from tests.core.resolve.support import BASE_CASE
+from tests.core.resolve.support import BASE_CASE, base_at
+from tests.formats import CURRENT_RELEASE
 
 APP = "modules/app/module.yaml"
 MODULE = mesh_files(BASE_CASE)[APP].decode()
@@ -99,11 +101,14 @@ def test_late_was_moves_no_data() -> None:
 
 def test_rename_in_older_formats_requires_release() -> None:
     change = renamed(("key", "token"), says={"token": "key"})
-    before = deploy_next(Record())
-    assert resolve_next(before, change)[1] == {Code.RELEASE_NEEDED}
+    first = base_at(FIRST_RELEASE)
+    before = deploy_next(Record(), first)
+    assert resolve_next(before, first, change)[1] == {Code.RELEASE_NEEDED}
     assert resolve_next(before, MESH, change)[1] == {Code.RELEASE_NEEDED}, "nodes have to learn of it first"
-    record = deploy_next(replace(before, gitmesh="0.2.0"), MESH, change)
-    assert resolve_next(record, renamed(("key", "token")))[1] == {Code.RELEASE_NEEDED}, "nor can it go back"
+    record = deploy_next(replace(before, gitmesh=CURRENT_RELEASE), MESH, change)
+    assert resolve_next(record, first, renamed(("key", "token")))[1] == {Code.RELEASE_NEEDED}, (
+        "nor can it go back"
+    )
 
 
 def test_assignment_may_use_old_requirement_name() -> None:

@@ -92,16 +92,17 @@ def test_two_requirements_of_one_contract_are_kept_apart() -> None:
 def test_an_operators_prefix_and_a_derived_name_compose() -> None:
     postgres = mesh_files(BASE_CASE)["modules/postgres/module.yaml"].decode()
     postgres = postgres.replace("  sql: ", "  prefix:    {operator: {type: string}}\n  sql: ").replace(
-        "'${consumer:as}'", "'${prefix:value}${consumer:as:dns}'"
+        "'${consumer:as}'", "'${prefix:value}_${consumer:as}'"
     )
+    postgres = postgres.replace("'${sql:host}'", "'${prefix:value}-${consumer:as:dns}'")
     found = declarations(
         {
             "modules/postgres/module.yaml": postgres,
-            "assignments/sparta/postgres.yaml": "holds: [mesh-store]\nvalues: {prefix: team-}\n",
+            "assignments/sparta/postgres.yaml": "holds: [mesh-store]\nvalues: {prefix: team}\n",
         }
     )
     check = found["athens"].assignments["app@athens"].checks["database"]
-    assert check.fields["database"] == "team-app-athens"
+    assert (check.fields["database"], check.fields["host"]) == ("team_app_athens", "team-app-athens")
 
 
 @pytest.mark.rule("B17")

@@ -5,6 +5,7 @@ import pytest
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.data.receipts import receipt_of
 from gitmesh.core.definition.provides import provision_warnings
+from gitmesh.core.model.format_versions import V0_5
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import TransferPhase, TransferProgress
@@ -21,7 +22,8 @@ from tests.core.commit_sequence import (
     resolve_next,
 )
 from tests.core.data.histories import BASE, NODES
-from tests.core.resolve.support import APP, BASE_CASE
+from tests.core.resolve.support import APP, BASE_CASE, base_at
+from tests.formats import CURRENT_FORMAT, CURRENT_RELEASE
 
 pytestmark = pytest.mark.rule("B14", "G8")
 POSTGRES = "modules/postgres/module.yaml"
@@ -36,9 +38,9 @@ IDLE = {
 REMOVED = {APP: None, **IDLE}
 
 
-def serving(name="'${consumer:as}'", release="0.6.0"):
+def serving(name="'${consumer:as}'", release=CURRENT_RELEASE):
     return {
-        "mesh.yaml": BASE["mesh.yaml"] + f"gitmesh: '{release}'\n",
+        **base_at(release),
         POSTGRES: BASE[POSTGRES].replace("'${consumer:as}'", name),
     }
 
@@ -49,7 +51,9 @@ def names(resolution, provider="postgres@sparta"):
 
 
 def warned(resolution):
-    return [each.subject for each in resource_name_warnings(resolution.reader, resolution.record, "0.6.0")]
+    return [
+        each.subject for each in resource_name_warnings(resolution.reader, resolution.record, CURRENT_FORMAT)
+    ]
 
 
 @pytest.mark.parametrize(
@@ -86,13 +90,13 @@ def test_retained_data_keeps_its_name():
 
 def test_older_format_is_refused_once_a_name_is_recorded():
     record = deploy_first(serving(PREFIXED))
-    assert resolve_next(record, serving(PREFIXED, "0.5.0"))[1] == {Code.RESOURCE_NAME_CHANGED}
+    assert resolve_next(record, serving(PREFIXED, V0_5))[1] == {Code.RESOURCE_NAME_CHANGED}
 
 
 def test_consumer_of_an_older_format_keeps_its_database_until_the_served_one_is_confirmed():
-    record = old = deploy_first(serving(PREFIXED, "0.5.0"))
+    record = old = deploy_first(serving(PREFIXED, V0_5))
     assert resolve_next(old, serving(PREFIXED), SECOND)[1] == {Code.RESOURCE_NAME_BAD}
-    for release in ("0.5.0", "0.6.0", "0.6.0", "0.6.0"):
+    for release in (V0_5, CURRENT_RELEASE, CURRENT_RELEASE, CURRENT_RELEASE):
         changed = {path: text.encode() for path, text in serving(PREFIXED, release).items()}
         found = resolve(load(mesh_files(BASE_CASE) | changed)[0], record)
         assert (found.refusals, names(found), warned(found)) == ((), {}, ["app@athens.database"])
@@ -155,7 +159,9 @@ def test_retained_data_keeps_its_name_when_the_consumer_returns_at_another_provi
     assert copies <= {("postgres@sparta", "x_app_athens"), ("other@delphi", "y_app_athens")}
 
 
-@pytest.mark.parametrize(("release", "expected"), [("0.6.0", {"app_athens": "x_app_athens"}), ("0.5.0", {})])
+@pytest.mark.parametrize(
+    ("release", "expected"), [(CURRENT_RELEASE, {"app_athens": "x_app_athens"}), (V0_5, {})]
+)
 def test_fresh_start_elsewhere_leaves_an_orphan_with_the_old_name(release, expected):
     record = deploy_first(TWO_PREFIXES | serving(PREFIXED, release))
     files = {path: text.encode() for path, text in TWO_PREFIXES.items()}

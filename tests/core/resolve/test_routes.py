@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from functools import cache
 
 import pytest
@@ -18,6 +17,7 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.review import changed_values
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
+from tests.formats import CURRENT_RELEASE, with_release
 from tests.template import TEMPLATE
 
 CONTAINER = f"containers: {{main: {{image: 'example.org/a:1@sha256:{'0' * 64}', publish: [http]}}}}\n"
@@ -182,7 +182,6 @@ def test_routes_cannot_overlap(other: dict[str, object], overlaps: bool) -> None
 def test_whole_range_behind_a_protected_route_is_guarded() -> None:
     files = {
         "modules/app/module.yaml": APP.replace("listens: 80", "number: 9000-9002"),
-        "mesh.yaml": re.sub(r"(?m)^gitmesh:.*", "gitmesh: '0.5.0'", base()["mesh.yaml"]),
     }
     resolution = resolved({"allow": ["192.0.2.0/24"]}, files)
     guards = build_declarations(resolution)["athens"].assignments["app@athens"].guards
@@ -217,20 +216,20 @@ def with_health_check(port: object, release: str) -> dict[str, str]:
         "modules/app/module.yaml": APP.replace(
             "publish:", f"health: {{http: {{port: {port}, path: /}}}}, publish:"
         ),
-        "mesh.yaml": re.sub(r"(?m)^gitmesh:.*", f"gitmesh: '{release}'", base()["mesh.yaml"]),
+        "mesh.yaml": with_release(base()["mesh.yaml"], release),
     }
 
 
 @pytest.mark.parametrize(("port", "hosts"), [("http", {"main": "app.example.org"}), (9000, {})])
 def test_health_check_learns_the_route_name_without_a_restart(port: object, hosts: dict[str, str]) -> None:
-    before, after = (resolved({}, with_health_check(port, each)) for each in ("0.3.0", "0.4.0"))
+    before, after = (resolved({}, with_health_check(port, each)) for each in ("0.3.0", CURRENT_RELEASE))
     old, new = (build_declarations(each)["athens"].assignments["app@athens"] for each in (before, after))
     assert (old.health_hosts, new.health_hosts) == ({}, hosts)
     assert old.containers == new.containers
 
 
 def test_new_route_name_reaches_the_health_check() -> None:
-    files = with_health_check("http", "0.4.0")
+    files = with_health_check("http", CURRENT_RELEASE)
     before, after = resolved({}, files), resolved({"name": "new.example.org"}, files)
     affected = select_nodes(after, affected_nodes(digest_inputs(before), digest_inputs(after)))
     spec = build_declarations(affected)["athens"].assignments["app@athens"]

@@ -3,14 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import V0_4, V0_5, V0_6
+from gitmesh.core.model.format_versions import V0_4, V0_5
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.path_warnings import ownership_warnings, unmounted_path_warnings
 from gitmesh.core.resolve.resolver import resolve
 from tests.cases.support import mesh_files
 from tests.core.commit_sequence import APP_VALUES, deploy_first, resolve_next
-from tests.core.resolve.support import APP, BASE_CASE
+from tests.core.resolve.support import APP, BASE_CASE, base_at
 from tests.template import TEMPLATE
 
 BASE = {path: blob.decode() for path, blob in mesh_files(BASE_CASE).items()}
@@ -18,10 +18,6 @@ MODULE = "modules/app/module.yaml"
 HOST_JOB = {MODULE: BASE[MODULE] + "jobs: {tidy: {at: daily, host: [id]}}\n"}
 VAULT, OTHER_VAULT = "assignments/delphi/vault.yaml", "assignments/delphi/other.yaml"
 HOLDS = "holds: [mesh-vault]\n"
-
-
-def release(name):
-    return {"mesh.yaml": f"{BASE['mesh.yaml']}gitmesh: '{name}'\n"}
 
 
 def narrowed(constraint):
@@ -71,10 +67,10 @@ STAGING = "environment: staging"
     ],
 )
 def test_rule_warns_until_the_commit_that_names_the_release(changes, code, subject):
-    old, codes = resolve_next(EMPTY, release(V0_4), changes)
+    old, codes = resolve_next(EMPTY, base_at(V0_4), changes)
     assert codes == set()
     assert [(each.code, each.subject) for each in old.warnings] == [(code, subject)]
-    new, _ = resolve_next(old.record, release(V0_5), changes)
+    new, _ = resolve_next(old.record, changes)
     assert new.formats == V0_4 and new.warnings == ()
     assert [each.code for each in new.refusals] == [code]
 
@@ -89,7 +85,7 @@ def test_rule_warns_until_the_commit_that_names_the_release(changes, code, subje
     ],
 )
 def test_mesh_that_keeps_the_rules_resolves(changes):
-    assert resolve_next(EMPTY, release(V0_5), changes)[1] == set()
+    assert resolve_next(EMPTY, changes)[1] == set()
 
 
 @pytest.mark.parametrize(
@@ -97,32 +93,32 @@ def test_mesh_that_keeps_the_rules_resolves(changes):
 )
 def test_both_logins_must_satisfy_narrow(constraint, is_unmet):
     changes, expected = narrowed(f"{{user: {{{constraint}}}}}"), [Code.NARROW_UNMET] * is_unmet
-    old, codes = resolve_next(EMPTY, release(V0_5), changes)
+    old, codes = resolve_next(EMPTY, base_at(V0_5), changes)
     assert codes == set() and [each.code for each in old.warnings] == expected
-    upgraded, codes = resolve_next(old.record, release(V0_6), changes)
+    upgraded, codes = resolve_next(old.record, changes)
     assert codes == set() and [each.code for each in upgraded.warnings] == expected
-    new, _ = resolve_next(EMPTY, release(V0_6), changes)
+    new, _ = resolve_next(EMPTY, changes)
     assert [each.code for each in new.refusals] == expected
 
 
 def test_same_path_in_two_environments_is_refused_once():
-    found, _ = resolve_next(EMPTY, release(V0_5), second_site(STAGING, "web.name: app.example.org"))
+    found, _ = resolve_next(EMPTY, second_site(STAGING, "web.name: app.example.org"))
     assert [each.code for each in found.refusals] == [Code.NAME_HELD]
 
 
 @pytest.mark.rule("B13")
 @pytest.mark.parametrize("old_file", [None, "uses: []\n"])
 def test_vault_seat_cannot_pass_to_an_instance_on_its_node(old_file):
-    record = deploy_first(release(V0_4))
+    record = deploy_first()
     changes = {VAULT: old_file, OTHER_VAULT: f"module: vault\n{HOLDS}"}
-    mesh = replace(resolve_next(record, release(V0_4), changes)[0].mesh, vault="delphi")
+    mesh = replace(resolve_next(record, changes)[0].mesh, vault="delphi")
     assert Code.SEAT_BREAK_GLASS in {each.code for each in resolve(mesh, record).refusals}
 
 
 def test_renamed_vault_keeps_its_seat():
-    record = deploy_first(release(V0_4))
+    record = deploy_first()
     kept = f"module: vault\n{HOLDS}as: {record.of('vault@delphi').as_}\n"
-    mesh = resolve_next(record, release(V0_4), {VAULT: None, OTHER_VAULT: kept})[0].mesh
+    mesh = resolve_next(record, {VAULT: None, OTHER_VAULT: kept})[0].mesh
     refusals = resolve(replace(mesh, vault="delphi"), record).refusals
     assert Code.SEAT_BREAK_GLASS not in {each.code for each in refusals}
 
@@ -137,14 +133,14 @@ def test_data_upgrade_needs_a_new_digest(name, rule, old, new):
         text = BASE[path].replace("    env:\n", f"    upgrade: {rule}\n    env:\n      PGDATA: /dev/shm\n")
         return {path: text.replace(f"/{name}:{old}", f"/{name}:{tag}")}
 
-    record = deploy_first(release(V0_5), module(old))
-    assert Code.IMAGE_DIFFERS in resolve_next(record, release(V0_5), module(new))[1]
+    record = deploy_first(module(old))
+    assert Code.IMAGE_DIFFERS in resolve_next(record, module(new))[1]
     ((path, text),) = module(new).items()
     pinned = {path: text.replace("0" * 64, "1" * 64)}
     confirmed = {path: f"{text}exceptions: {{'{new}@{'0' * 12}': The registry confirmed it.}}\n"}
     for changes in (pinned, confirmed, module(f"{old}.1")):
-        assert Code.IMAGE_DIFFERS not in resolve_next(record, release(V0_5), changes)[1]
-    assert deploy_first(release(V0_4), module(old)).tags == {}
+        assert Code.IMAGE_DIFFERS not in resolve_next(record, changes)[1]
+    assert deploy_first(base_at(V0_4), module(old)).tags == {}
 
 
 def with_folder(default):
@@ -169,7 +165,7 @@ def values(more):
     ],
 )
 def test_filled_path_outside_the_mounts_gets_a_warning(changes, file):
-    found, codes = resolve_next(EMPTY, release(V0_5), changes)
+    found, codes = resolve_next(EMPTY, changes)
     assert codes == set()
     assert [each.at.file for each in unmounted_path_warnings(found)] == ([file] if file else [])
 
@@ -181,7 +177,7 @@ def test_new_directory_on_an_access_path_gets_a_warning(place, warns):
         "assignments/athens/player.yaml": "place: {media: /srv/media}\n",
         APP: f"{APP_VALUES}place: {{data: {place}}}\n",
     }
-    found, codes = resolve_next(EMPTY, release(V0_5), changes)
+    found, codes = resolve_next(EMPTY, changes)
     assert codes == set()
     assert [each.subject for each in ownership_warnings(found, EMPTY)] == ["app@athens.data"] * warns
     assert list(ownership_warnings(found, found.record)) == []

@@ -7,18 +7,25 @@ import re
 import pytest
 
 from gitmesh.core.data.confirmations import apply_confirmations, not_started_fact
+from gitmesh.core.model.format_versions import V0_2
 from gitmesh.core.model.image_versions import tag_of
 from gitmesh.core.model.plan_steps import Verb
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from tests.core import commit_sequence
-from tests.core.commit_sequence import APP_VALUES, MOVED, declared, deploy_first, deploy_next, resolve_next
-from tests.core.resolve.support import APP
+from tests.core.commit_sequence import (
+    APP_VALUES,
+    MESH,
+    MOVED,
+    declared,
+    deploy_first,
+    deploy_next,
+    resolve_next,
+)
+from tests.core.resolve.support import APP, base_at
 from tests.core.resolve.test_upgrades import app
 
 pytestmark = pytest.mark.rule("G8")
-MESH = {"mesh.yaml": commit_sequence.MESH["mesh.yaml"].replace("0.2.0", "0.3.0")}
 
 
 def not_started(record: Record, assignment: str = "app@athens") -> Record:
@@ -64,11 +71,11 @@ def test_revert_is_refused_if_the_node_could_not_verify_it() -> None:
     moved = not_started(deploy_next(history("1.2"), MESH, app("1.2"), elsewhere), "app@delphi")
     for record in (history("1.2!"), moved):
         assert resolve_next(record, MESH, app("1.1"), elsewhere)[1] == {Code.UPGRADE_UNSAID}
-    assert resolve_next(history("1.2!"), commit_sequence.MESH, app("1.1"))[1] == {Code.UPGRADE_UNSAID}
+    assert resolve_next(history("1.2!"), base_at(V0_2), app("1.1"))[1] == {Code.UPGRADE_UNSAID}
 
 
 def test_older_formats_record_no_attempts() -> None:
-    record = deploy_next(deploy_first(commit_sequence.MESH, app("1.1")), commit_sequence.MESH, app("1.2"))
+    record = deploy_next(deploy_first(base_at(V0_2), app("1.1")), base_at(V0_2), app("1.2"))
     assert not record.of("app@athens").upgrades
 
 

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import re
 from functools import partial
+from hashlib import sha256
 
 import pytest
 
 from gitmesh.core.declare.declarations import build_declarations
+from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.image_versions import collation_differs, compare_versions, version_of
 from gitmesh.core.model.mesh import Upgrade
 from gitmesh.core.model.plan_steps import Step, Verb
@@ -17,11 +19,10 @@ from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.node_plan import plan_node
 from gitmesh.core.resolve.resolver import Resolution
 from tests.cases.support import mesh_files
-from tests.core.commit_sequence import Changes, declared, deploy_first, deploy_next, resolve_next
+from tests.core.commit_sequence import MESH, Changes, declared, deploy_first, deploy_next, resolve_next
 from tests.core.definitions import refusal_text, refusals_of, with_container
-from tests.core.resolve.support import APP, BASE_CASE, resolved
+from tests.core.resolve.support import APP, BASE_CASE, base_at, resolved
 
-MESH = {"mesh.yaml": f"{mesh_files(BASE_CASE)['mesh.yaml'].decode()}gitmesh: '0.2.0'\n"}
 STORE = "assignments/sparta/postgres.yaml"
 DATA = "/var/lib/mesh/postgres/data"
 MOVED = "moved: {data: true}\n"
@@ -40,9 +41,18 @@ def app(version: str) -> Changes:
     return _module_at_version("app", "1.0", version, "{minor: automatic}")
 
 
+def pinned(tag: str) -> str:
+    """Return the tag with a digest of its own, because a new version with the old digest is refused."""
+    return f"{tag}@sha256:{sha256(tag.encode()).hexdigest()}"
+
+
 def _module_at_version(module: str, was: str, version: str, upgrade: str, env: str = "") -> Changes:
     path = f"modules/{module}/module.yaml"
-    text = mesh_files(BASE_CASE)[path].decode().replace(f"/{module}:{was}", f"/{module}:{version}")
+    text = (
+        mesh_files(BASE_CASE)[path]
+        .decode()
+        .replace(f"/{module}:{was}@sha256:{'0' * 64}", f"/{module}:{pinned(version)}")
+    )
     text = text.replace("    env:\n", f"    env:\n{env}")
     return {path: text.replace("    user:", f"    upgrade: {upgrade}\n    user:")}
 
@@ -149,7 +159,7 @@ def test_extension_images_have_default_upgrade_policy(image: str) -> None:
     def silent(major: int) -> Changes:
         path = "modules/postgres/module.yaml"
         text = str(postgres("17.6")[path]).replace("    upgrade: {major: manual}\n", "")
-        return {path: re.sub(r"[\w./]*postgres:17\.6", image.format(major), text)}
+        return {path: re.sub(r"[\w./]*postgres:17\.6@\S+", pinned(image.format(major)), text)}
 
     assert refused(deploy_first(MESH, silent(17)), silent(18)).answers[0].command.endswith(f"{DATA}-18")
 
@@ -209,12 +219,13 @@ def test_shared_image_is_refused_once() -> None:
 
 
 def test_versions_are_recorded_only_in_newer_formats() -> None:
-    before = deploy_first(postgres("17.6"))
+    first = base_at(FIRST_RELEASE)
+    before = deploy_first(first, postgres("17.6"))
     told = planned(before, MESH, postgres("17.6")).record
     assert not told.of("postgres@sparta").versions, "the first deploy that names a release is as before"
     noted = deploy_next(told, MESH, postgres("17.6"))
     assert noted.of("postgres@sparta").versions == {"postgres": "17"}
-    assert planned(noted, postgres("17.6")).record == before, "a mesh may go back"
+    assert planned(noted, first, postgres("17.6")).record == before, "a mesh may go back"
 
 
 def test_plan_shows_versions_and_migration() -> None:
@@ -301,8 +312,9 @@ def test_plan_warns_that_fresh_keeps_old_version_data() -> None:
 )
 def test_plan_reports_changed_data_folder(was: str, now: str, anew: bool) -> None:
     old = postgres("17.6")
-    base = planned(Record(), old)  # older formats cannot refuse this change
-    head = planned(base.record, {path: str(text).replace(was, now) for path, text in old.items()})
+    first = base_at(FIRST_RELEASE)  # later formats refuse this change
+    base = planned(Record(), first, old)
+    head = planned(base.record, first, {path: str(text).replace(was, now) for path, text in old.items()})
     (changed,) = plan_node(build_declarations(base)["sparta"], build_declarations(head)["sparta"])
     assert (Verb.BEGIN_EMPTY in [each.verb for each in changed.steps]) == anew
 

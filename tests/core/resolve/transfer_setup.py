@@ -18,7 +18,7 @@ from tests.core.resolve.support import APP
 DATA, CLUSTER = "/var/lib/mesh/app/data", "/var/lib/mesh/postgres/data"
 SERVER, POSTGRES = "assignments/sparta/postgres.yaml", "modules/postgres/module.yaml"
 SETTINGS = AT_SPARTA[APP] + "as: app_athens\n"
-MESH_YAML = BASE["mesh.yaml"] + "gitmesh: '0.3.0'\n"
+MESH_YAML = BASE["mesh.yaml"]
 START = {
     **{f"nodes/{name}.yaml": BASE[f"nodes/{name}.yaml"] for name in NODES},
     "mesh.yaml": MESH_YAML + "backup: {url: 'rest:https://backup.example.org/hellas'}\n",
@@ -37,7 +37,7 @@ PLACE = {APP: SETTINGS + "place: {data: /srv/app}\n"}
 PIN = {APP: PINNED}
 UPGRADE = {
     POSTGRES: BASE[POSTGRES]
-    .replace(":17.6", ":18.1")
+    .replace(":17.6@sha256:00", ":18.1@sha256:18")
     .replace("env:\n", "env:\n      PGDATA: /var/lib/postgresql/data\n")
 }
 MOVE_SERVER = {

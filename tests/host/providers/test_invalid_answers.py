@@ -25,6 +25,7 @@ from gitmesh.host.runtimes.container_exec import ContainerShell
 from gitmesh.repo.load.commit import load
 from gitmesh.trust.secret import Secret
 from tests.authoring.guide import documented_examples
+from tests.formats import CURRENT_FORMAT
 from tests.template import template
 
 DESK, VALID, TOKEN = "desk@sparta", "0123456789abcdef", "0" * 24
@@ -38,7 +39,7 @@ FAULTS = [
 
 
 def declare(
-    formats="0.5.0", *, node="athens", issues=False, reads=True, fixed=False, narrow=False, pair=False
+    formats=CURRENT_FORMAT, *, node="athens", issues=False, reads=True, fixed=False, narrow=False, pair=False
 ):
     """Return the declaration of sparta, where the guide's `desk` serves `notes` on `node`."""
     (files,) = (

@@ -4,3 +4,4 @@ origin: file:///srv/hellas.git
 mailbox: file:///srv/hellas.git
 domain: example.org
 registries: {docker.io: {mirror: mirror.example.org, credential: hub}}
+gitmesh: '0.8.0'

@@ -4,4 +4,4 @@ origin: file:///srv/hellas.git
 mailbox: file:///srv/hellas.git
 domain: example.org
 poll-interval: 2s
-gitmesh: '0.6.0'
+gitmesh: '0.8.0'

@@ -4,3 +4,4 @@ origin: file:///srv/hellas.git
 mailbox: file:///srv/hellas.git
 domain: example.org
 timezone: Europa/Berlin
+gitmesh: '0.8.0'

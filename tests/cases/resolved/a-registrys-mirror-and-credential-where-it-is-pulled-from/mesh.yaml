@@ -7,3 +7,4 @@ registries:
   docker.io: {mirror: mirror.example.org/hub}
   ghcr.io: {credential: packages}
   quay.io: {mirror: mirror.example.org/quay}
+gitmesh: '0.8.0'

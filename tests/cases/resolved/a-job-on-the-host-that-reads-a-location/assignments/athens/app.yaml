@@ -1,0 +1,2 @@
+values: {web.name: app.example.org}
+grants: [host-job]
