@@ -300,7 +300,7 @@ def test_leave_rotates_revealed_secrets(tmp_path: Path, people: dict[str, SshSig
     (mesh.mesh / "reveals.yaml").write_text(f"{DATABASE}: {people['bob'].public_text}\n")
     output = run(mesh, "leave", "bob", "--key", root_key_file(mesh))
     assert f"requested rotation of: {DATABASE}" in output
-    assert DATABASE in (mesh.mesh / "rotations.yaml").read_text()
+    assert DATABASE in (mesh.mesh / f"rotations.d/{DATABASE}.yaml").read_text()
     assert not (mesh.mesh / "reveals.yaml").exists()
     assert gitmesh("check", "--repo", mesh.mesh).exit_code == 0
 
