@@ -41,7 +41,7 @@ _CENTRAL_SEATS = ("mesh-vault", "mesh-git", "mesh-controller")
 class UpgradePlan(Struct, frozen=True):
     """The `nodes` in upgrade order, and the `files` to commit once all of them are ready.
 
-    `refusals` are what the new format would refuse. Nothing is committed until they are fixed.
+    `refusals` are what the new format would refuse. Nothing is installed or committed until they are fixed.
     """
 
     checkout: Checkout
@@ -52,7 +52,8 @@ class UpgradePlan(Struct, frozen=True):
 
     @property
     def has_changes(self) -> bool:
-        return bool(self.files) or any(each.state is Readiness.OUTDATED for each in self.nodes)
+        is_due = bool(self.files) or any(each.state is Readiness.OUTDATED for each in self.nodes)
+        return is_due and not self.refusals
 
     @property
     def left_behind(self) -> list[str]:
@@ -153,7 +154,7 @@ def release_changes(main: Checkout) -> tuple[dict[str, bytes | None], tuple[Refu
     if main.mesh.gitmesh != __version__:
         with edit_errors("mesh.yaml"):
             changes["mesh.yaml"] = put(main.files["mesh.yaml"], ["gitmesh"], __version__)
-    # The deployment that first names a release still uses the old formats, and the next one the new.
+    # The second stage finds what would block every deployment after the upgrade's own.
     refusals = check_stages(main, lambda each: each.preview(changes), lambda each: each)
     if not refusals:
         return changes | pinned_version_changes(main.folder, main.commit or "HEAD"), ()

@@ -12,16 +12,13 @@ from gitmesh import __version__
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.publish.publisher import MeshChange, publish
 from gitmesh.app.publish.pull_requests import PushedBranch
-from gitmesh.app.remote.shell_steps import ShellStep, StepCallback
-from gitmesh.app.remote.waker import START_DEPLOY
+from gitmesh.app.remote.shell_steps import StepCallback
 from gitmesh.app.status.query import status_errors
 from gitmesh.app.upgrade.nodes import InspectedNode, Readiness, fetch_health, install_and_verify
 from gitmesh.app.upgrade.plan import COMMIT_TITLE, UpgradePlan, open_main, release_changes, update_for_upgrade
 from gitmesh.app.waiting.sync import SyncRequest, sync_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.verdict import Outcome
-from gitmesh.core.model.format_versions import FORMAT_RELEASES
-from gitmesh.core.model.ids import node_of
 from gitmesh.report.status.verdict import closing_lines
 from gitmesh.text.wording import join_with_and
 
@@ -60,11 +57,13 @@ _AFTER_SYNC = {
 def run_upgrade(
     plan: UpgradePlan, minutes: int, on_progress: Callable[[str], None], on_step: StepCallback
 ) -> UpgradeResult:
-    """Upgrade what can be upgraded, waiting up to `minutes` for each deployment. Raises `CommandError`."""
+    """Upgrade what can be upgraded, waiting up to `minutes` for the deployment. Raises `CommandError`."""
     checkout, formats = plan.checkout, plan.checkout.record.formats
+    if plan.refusals:
+        return UpgradeResult(UpgradeOutcome.INCOMPLETE, plan.nodes, formats)
     with status_errors(checkout.folder):
         nodes = [_upgrade_if_possible(plan, node, on_progress, on_step) for node in plan.nodes]
-        if plan.left_behind or plan.refusals:
+        if plan.left_behind:
             return UpgradeResult(UpgradeOutcome.INCOMPLETE, nodes, formats)
         if not plan.is_whole_mesh:
             return UpgradeResult(UpgradeOutcome.UPGRADED, nodes, formats)
@@ -108,18 +107,8 @@ def _publish_commit(plan: UpgradePlan, on_progress: Callable[[str], None]) -> Pu
 
 
 def _deploy(plan: UpgradePlan, minutes: int, on_progress: Callable[[str], None]) -> Outcome:
-    """Deploy main twice, because the deployment that first names a release still uses the old formats."""
-    folder = plan.checkout.folder
     on_progress("deploying main")
-    verdict = sync_mesh(folder, SyncRequest(), minutes, on_progress)
-    is_applied = verdict.outcome in (Outcome.HEALTHY, Outcome.INCOMPLETE)
-    surveys = {each.name: each.survey for each in plan.nodes}
-    controller = surveys.get(node_of(verdict.status.controller))
-    if is_applied and controller and plan.checkout.fetched().record.formats != FORMAT_RELEASES[-1]:
-        on_progress(f"deploying in format {FORMAT_RELEASES[-1]}")
-        # The node's report explains a failed job.
-        ShellStep(controller.route, f"{START_DEPLOY} || true").run()
-        verdict = sync_mesh(folder, SyncRequest(), minutes, on_progress)
+    verdict = sync_mesh(plan.checkout.folder, SyncRequest(), minutes, on_progress)
     for line in closing_lines(verdict):  # the status knows nothing about sites
         on_progress(line)
     return verdict.outcome

@@ -24,7 +24,7 @@ _EXIT_CODES = {"incomplete": 1, "unhealthy": 1, "awaits-merge": 75, "awaits-appr
 @click.command(epilog="Example: gitmesh upgrade --dry-run")
 @click.argument("names", nargs=-1, metavar="[NODE]...", shell_complete=completers.nodes)
 @operation_options(
-    "each deployment",
+    "the deployment",
     min_wait=1,
     helps={"dry_run": "Only inspect the nodes and print the plan."},
     is_staged=True,

@@ -11,7 +11,7 @@ from gitmesh import __version__
 from gitmesh.app.upgrade.nodes import Readiness
 from gitmesh.app.upgrade.plan import UpgradePlan
 from gitmesh.app.upgrade.run import UpgradeOutcome, UpgradeResult
-from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES
+from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.report.refusals.json import refused_result
 from gitmesh.report.refusals.terminal import render
 from gitmesh.text.wording import join_with_and
@@ -37,7 +37,7 @@ def describe_plan(plan: UpgradePlan) -> Iterator[str]:
                 yield f"    {line}"
     if plan.refusals:
         yield ""
-        effect = "the mesh keeps its format"
+        effect = "no node is upgraded"
         yield from render(plan.refusals, plan.checkout.files, colour=False, effect=effect).splitlines()
     if plan.files:
         yield f"Once all nodes are ready, commit {join_with_and(plan.files)}."
@@ -53,11 +53,11 @@ def describe_result(plan: UpgradePlan, result: UpgradeResult) -> Iterator[str]:
     match result.outcome:
         case UpgradeOutcome.PLANNED:
             yield "dry run: nothing was changed"
+        case UpgradeOutcome.INCOMPLETE if plan.refusals:
+            yield f"gitmesh {__version__} would refuse the mesh, so nothing was changed"
+            yield "deploy the fixes above, then run this command again"
         case UpgradeOutcome.INCOMPLETE:
-            cause = f"format {FORMAT_RELEASES[-1]} would refuse the mesh"
-            if plan.left_behind:
-                cause = f"could not upgrade {join_with_and(plan.left_behind)}"
-            yield f"{cause}, so mesh.yaml and CI are unchanged"
+            yield f"could not upgrade {join_with_and(plan.left_behind)}, so mesh.yaml and CI are unchanged"
             yield "fix the problems above, then run this command again"
         case UpgradeOutcome.AWAITS_MERGE:
             yield "the nodes are upgraded; merge the pull request to finish"
@@ -74,8 +74,6 @@ def describe_result(plan: UpgradePlan, result: UpgradeResult) -> Iterator[str]:
             yield "to upgrade the rest of the mesh: gitmesh upgrade"
         case UpgradeOutcome.UPGRADED:
             yield f"the mesh runs gitmesh {__version__}"
-            if result.formats != FORMAT_RELEASES[-1]:
-                yield f"the next deployment will use format {FORMAT_RELEASES[-1]}"
             yield "next, take a backup and update the modules: gitmesh catalogue update --bundled"
             if not plan.checkout.mesh.error_excerpts:
                 yield "to see failed runs without SSH, deploy `error-excerpts: true` in mesh.yaml"

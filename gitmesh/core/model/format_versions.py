@@ -1,8 +1,8 @@
 """Choose document formats according to the release that mesh.yaml names.
 
-A node rejects documents with unknown keys, and learns from its declaration which release to install. The
-deploy that first names a newer release therefore still uses the old formats, and the next deploy uses the new
-ones. The record stores the release that the last deploy named.
+A node rejects documents with unknown keys, so `gitmesh upgrade` names a release only once all nodes run it.
+Before 0.8.0, nodes could learn from their declaration which release to install. The deploy that first named
+such a release therefore still used the old formats. The record stores the release that the last deploy named.
 """
 
 from __future__ import annotations
@@ -62,9 +62,9 @@ def release_to_record(release: str | None) -> str | None:
 def formats_of(named: str | None, record: Record) -> str:
     """Return the newest formats that both mesh.yaml's release (`named`) and the record's can read.
 
-    The first deploy uses `named` directly, because no node needs an update.
+    The record does not count for the first deploy, or from 0.8.0, because no node waits for an update.
     """
-    before = named if record == EMPTY else record.gitmesh
+    before = named if record == EMPTY or is_strict(named, V0_8) else record.gitmesh
     known = [
         each
         for each in FORMAT_RELEASES

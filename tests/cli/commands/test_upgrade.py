@@ -25,6 +25,7 @@ from gitmesh.trust.declaration_bytes import read_declaration
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.small_mesh import commit
+from tests.formats import CURRENT_FORMAT
 from tests.world import NODES, World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -143,14 +144,21 @@ def test_refusals_precede_any_installation(old: OldMesh) -> None:
 JOB = "module: tidy\njobs: {tidy: {at: daily, host: [id]}}\n"
 
 
-def test_new_format_waits_for_fixes_but_the_nodes_do_not(old: OldMesh) -> None:
+def test_refusal_of_the_new_format_stops_before_any_node(old: OldMesh) -> None:
     old.world.write("modules/tidy/module.yaml", JOB)
     old.world.write("assignments/athens/tidy.yaml", "{}\n")
     old.world.commit_push()  # the job does not run yet, so nobody has accepted it
     result = old.upgrade("--yes", code=1)
     assert (result["result"], result["files"]) == ("incomplete", [])
     assert [each["code"] for each in result["refusals"]] == ["grant-missing"]
-    assert sorted(old.installed) == sorted(NODES)
+    assert old.installed == []
+
+
+def test_one_deployment_reaches_the_current_format(old: OldMesh) -> None:
+    assert gitmesh("upgrade", "--yes", "--repo", old.world.mesh).exit_code == 0
+    assert old.world.deploy().pushed
+    assert json.loads(old.world.deployed()["record.json"])["formats"] == CURRENT_FORMAT
+    assert not old.world.deploy().pushed
 
 
 def test_commit_grants_the_host_jobs_that_run(old: OldMesh) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
 from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.record import Record
@@ -12,7 +11,6 @@ from gitmesh.core.resolve.requirement_renames import unused_data_warnings
 from tests.cases.support import mesh_files
 from tests.core.commit_sequence import APP_VALUES, MESH, declared, deploy_next, resolve_next
 from tests.core.resolve.support import BASE_CASE, base_at
-from tests.formats import CURRENT_RELEASE
 
 APP = "modules/app/module.yaml"
 MODULE = mesh_files(BASE_CASE)[APP].decode()
@@ -104,8 +102,7 @@ def test_rename_in_older_formats_requires_release() -> None:
     first = base_at(FIRST_RELEASE)
     before = deploy_next(Record(), first)
     assert resolve_next(before, first, change)[1] == {Code.RELEASE_NEEDED}
-    assert resolve_next(before, MESH, change)[1] == {Code.RELEASE_NEEDED}, "nodes have to learn of it first"
-    record = deploy_next(replace(before, gitmesh=CURRENT_RELEASE), MESH, change)
+    record = deploy_next(before, MESH, change)
     assert resolve_next(record, first, renamed(("key", "token")))[1] == {Code.RELEASE_NEEDED}, (
         "nor can it go back"
     )

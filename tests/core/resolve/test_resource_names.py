@@ -5,7 +5,7 @@ import pytest
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.data.receipts import receipt_of
 from gitmesh.core.definition.provides import provision_warnings
-from gitmesh.core.model.format_versions import V0_5
+from gitmesh.core.model.format_versions import V0_5, V0_6
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import TransferPhase, TransferProgress
@@ -95,7 +95,7 @@ def test_older_format_is_refused_once_a_name_is_recorded():
 
 def test_consumer_of_an_older_format_keeps_its_database_until_the_served_one_is_confirmed():
     record = old = deploy_first(serving(PREFIXED, V0_5))
-    assert resolve_next(old, serving(PREFIXED), SECOND)[1] == {Code.RESOURCE_NAME_BAD}
+    assert resolve_next(old, serving(PREFIXED, V0_6), SECOND)[1] == {Code.RESOURCE_NAME_BAD}
     for release in (V0_5, CURRENT_RELEASE, CURRENT_RELEASE, CURRENT_RELEASE):
         changed = {path: text.encode() for path, text in serving(PREFIXED, release).items()}
         found = resolve(load(mesh_files(BASE_CASE) | changed)[0], record)
