@@ -9,24 +9,24 @@ from gitmesh.repo.load.commit import load
 from tests.cases.support import mesh_files
 from tests.core.commit_sequence import deploy_first
 from tests.core.resolve.support import BASE_CASE
+from tests.formats import with_release
 
 
 @pytest.mark.parametrize(
     ("deployed", "release", "settings", "checking", "interval"),
     [
         ("0.7.0", "0.7.0", "", [], 60),
-        ("0.3.0", "0.8.0", "", [], 60),
-        ("0.5.0", "0.8.0", "", ["delphi"], 60),
+        ("0.3.0", "0.8.0", "", ["delphi"], 5),
         ("0.7.0", "0.8.0", "", ["delphi"], 5),
         ("0.7.0", "0.8.0", "check-images: false\npoll-interval: 1m\n", [], 60),
     ],
 )
-def test_defaults_follow_the_format(
+def test_defaults_begin_with_the_upgrade(
     deployed: str, release: str, settings: str, checking: list[str], interval: int
 ) -> None:
     base = mesh_files(BASE_CASE)["mesh.yaml"].decode()
-    record = deploy_first({"mesh.yaml": f"{base}gitmesh: '{deployed}'\n"})
-    text = f"{base}gitmesh: '{release}'\n{settings}"
+    record = deploy_first({"mesh.yaml": with_release(base, deployed)})
+    text = with_release(base, release) + settings
     mesh, refusals = load(mesh_files(BASE_CASE) | {"mesh.yaml": text.encode()})
     resolution = resolve(mesh, record)
     assert not refusals and not resolution.refusals

@@ -28,7 +28,7 @@ from gitmesh.core.model.declaration import (
     AssignmentSpec,
     Declaration,
 )
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_3, V0_4, V0_6, V0_8, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_3, V0_4, V0_8, can_read
 from gitmesh.core.model.heartbeat import DEFAULT_POLL_INTERVAL, TIMER_SECONDS
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import (
@@ -85,23 +85,23 @@ def _readable_network(resolution: Resolution) -> Network:
     return network if can_read(resolution.formats, V0_2) else replace(network, renamed={})
 
 
-def _has_defaults(resolution: Resolution, since: str) -> bool:
-    """Return whether a key of format `since` is on by default.
+def _has_defaults(resolution: Resolution) -> bool:
+    """Return whether the image check and quick polls are on by default.
 
     The defaults begin with the upgrade's commit, because a newer program alone must not change a deployment.
     """
-    return can_read(resolution.mesh.gitmesh or FIRST_RELEASE, V0_8) and can_read(resolution.formats, since)
+    return can_read(resolution.mesh.gitmesh or FIRST_RELEASE, V0_8)
 
 
 def _checks_images(resolution: Resolution) -> bool:
     setting = resolution.mesh.check_images
-    return _has_defaults(resolution, V0_4) if setting is None else setting
+    return _has_defaults(resolution) if setting is None else setting
 
 
 def _poll_seconds(resolution: Resolution) -> int:
     if setting := resolution.mesh.poll_interval:
         return seconds(setting)
-    return seconds(DEFAULT_POLL_INTERVAL) if _has_defaults(resolution, V0_6) else TIMER_SECONDS
+    return seconds(DEFAULT_POLL_INTERVAL) if _has_defaults(resolution) else TIMER_SECONDS
 
 
 def _build_node_declaration(

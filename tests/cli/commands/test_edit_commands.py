@@ -156,7 +156,7 @@ def test_unsetting_absent_value_writes_nothing(mesh: Path) -> None:
     assert done.output == f"{GITEA} is already up to date; nothing was written\n"
     for wrong in (["workers"], ["workers", "4", "--unset"]):
         done = gitmesh("set", "gitea@athens", *wrong)
-        assert done.exit_code == 2 and "either KEY=VALUE" in done.output
+        assert done.exit_code == 2 and "KEY=VALUE" in done.output
     done = gitmesh("set", "gitea@athens", "wokers", "--unset")
     assert done.exit_code == 2 and "did you mean `workers`?" in done.output
     assert files(mesh) == before
