@@ -5,22 +5,16 @@ from __future__ import annotations
 import json
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 
 from gitmesh import __version__
-from gitmesh.app.demo.postgres import PostgresServer, find_postgres
-from gitmesh.app.keys.first_keys import first_root_digest
-from gitmesh.app.nodes.install import Survey
+from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.app.recover.backups import BackupReader
-from gitmesh.app.remote.access import Route
-from gitmesh.app.upgrade import nodes as upgrade_nodes
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assess.notices import NOTICE_TIMING, TEST_KEY
-from gitmesh.assess.verdict import Outcome
 from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES, formats_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import EMPTY
@@ -37,30 +31,22 @@ from gitmesh.repo.git.objects import read_files
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.document_bytes import read_slice
 from gitmesh.trust.envelope import DocumentKind, read_unverified
-from gitmesh.trust.secret import Secret
 from gitmesh.vault.mailbox import BACKUP
 from gitmesh.vault.mesh_archive import BUNDLE
 from tests.host.backup.cheap_keys import cheapen_existing_keys
 from tests.host.backup.replay_containers import replay_containers
 from tests.host.backup.storage_servers import rest_storage
-from tests.host.servers import ADDRESS, free_port, temporary_server
 from tests.host.settled_mesh import origin_offline, reboot
-from tests.real import require
 from tests.world import NODES, World, git
-from tests.years.operated_mesh import OperatedMesh, States
 from tests.years.released import (
     BACKUP_RELEASES,
     BACKUPS,
     CALLER_RELEASES,
-    CLUSTER,
-    CONFIG,
     CONTINUOUS,
     CONTINUOUS_RELEASES,
-    DUMP,
     KEPT,
     LEAD,
     LOGGED_ITEMS,
-    POSTGRES_ADDRESS,
     PREVIEW,
     RELEASES,
     REPLICA,
@@ -71,56 +57,18 @@ from tests.years.released import (
     STOPPED,
     STORAGE,
     STORAGE_PORT,
-    SUPERUSER,
-    load_dump,
-    move_cluster,
     shop,
     shop_registry,
     unpack,
 )
 from tests.years.released_alerts import MINUTES_AHEAD, SPARTA, SPARTA_DOWN, alerts_job
+from tests.years.released_mesh import ReleasedMesh, run_upgrade, running
 from tests.years.replica_operations import MAX_DEPLOYS
-from tests.years.simulated_containers import NODE_PROGRAMS, QUICK, Addresses, Application
+from tests.years.simulated_containers import NODE_PROGRAMS
 
 pytestmark = pytest.mark.integration
 
-ALWAYS_WAITING = "caddy@delphi"
-"""Caddy runs neither in the demo nor in these tests."""
 PASSWORD = "GITEA__database__PASSWD__FILE"
-
-
-class ReleasedMesh(OperatedMesh):
-    """An archived mesh, whose server is managed by the fixture."""
-
-    def _play(self, node: str, failed: set[str]) -> bool:
-        return False
-
-    def states(self) -> States:
-        """Return the status of every assignment except Caddy and the shop, while it is stopped."""
-        states = dict(super().states())
-        assert states.pop(ALWAYS_WAITING)["state"] == "waiting"
-        if STOPPED in states and open_mesh(self.world.mesh).mesh.assignments[STOPPED].stopped:
-            assert states.pop(STOPPED)["state"] == "stopped" and not self.runs(STOPPED)
-        return states
-
-    def containers(self) -> dict[Path, tuple[int, bytes]]:
-        """Return the inode and content of each container's files. Replacing one would restart a service."""
-        folders = ("var/lib/gitmesh/files", "run/gitmesh/secrets")
-        found = (each for folder in folders for each in self.world.folder.glob(f"nodes/*/{folder}/*@*/**/*"))
-        return {each: (each.stat().st_ino, each.read_bytes()) for each in found if each.is_file()}
-
-    def has_jobs(self, id_: str) -> bool:
-        return any(self.world.root(node_of(id_)).glob(f"var/lib/gitmesh/files/{id_}/*.job.json"))
-
-    def runs(self, id_: str) -> bool:
-        return any(self.world.root("athens").glob(f"var/lib/gitmesh/files/{id_}/*.json"))
-
-    def expose_to_podman(self, node: str, server: PostgresServer, password: Path) -> None:
-        self._servers.mkdir()
-        (self._servers / node).write_text(f"{server.address} {server.port} {password}\n")
-
-    def gitea(self, node: str = "athens") -> Application:
-        return Application(self.world.root(node), f"gitea@{node}")
 
 
 def lasting_contents(world: World) -> dict[str, object]:
@@ -153,30 +101,6 @@ def house(release: str, tmp_path: Path) -> Iterator[ReleasedMesh]:
         yield mesh
 
 
-@contextmanager
-def running(world: World) -> Iterator[ReleasedMesh]:
-    """Run the database of an archived mesh, from its dump or else from its own files."""
-    binaries = find_postgres()
-    require(binaries, "no PostgreSQL server is installed here (Debian: postgresql)")
-    password, has_dump = world.root("sparta") / SUPERUSER, (world.folder / DUMP).exists()
-
-    def server(folder: Path) -> PostgresServer:
-        assert binaries is not None
-        if not has_dump:
-            move_cluster(world.folder / CLUSTER, folder / "data", binaries)
-        where, log = (ADDRESS, free_port()), folder / "log"
-        return PostgresServer(binaries, folder / "data", password, *where, log=log, settings=QUICK)
-
-    with temporary_server(server) as sparta, Addresses({POSTGRES_ADDRESS: sparta}).played() as addresses:
-        if has_dump:
-            load_dump((world.folder / DUMP).read_text(), Secret(password.read_bytes()))
-            (world.folder / CONFIG).touch()  # the archive of 0.1.0 lacks it
-        house = ReleasedMesh(world, addresses, world.folder)
-        house.expose_to_podman("sparta", sparta, password)
-        house.fetch()
-        yield house
-
-
 @pytest.mark.smoke
 def test_deploy_is_in_the_formats_of_its_release_and_passes_an_audit(release: str, tmp_path: Path) -> None:
     world = unpack(release, tmp_path)
@@ -203,27 +127,6 @@ def test_upgrading_gitmesh_changes_nothing(house: ReleasedMesh, release: str) ->
     assert house.world.refs("refs/heads") == refs
     assert house.gitea().secrets() == secrets
     assert house.gitea().kept() == {KEPT}
-
-
-def run_upgrade(house: ReleasedMesh) -> dict[str, object]:
-    """Run `gitmesh upgrade`, with a pull in place of each installation. Return its JSON result."""
-    root = first_root_digest(house.world.mesh)
-
-    def install(_: object, survey: Survey) -> tuple[()]:
-        house.pull(survey.host)
-        return ()
-
-    def deploy(*_: object) -> Outcome:
-        house.settle()
-        return Outcome.HEALTHY  # the command itself would wait for Caddy
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Survey, "of", lambda route, _: Survey(route, {"node": [route.host], "root": [root]}))
-        patch.setattr(upgrade_nodes, "route_in", lambda _, name: Route(name))
-        patch.setattr(upgrade_nodes, "machine_obstacles", lambda _: ())
-        patch.setattr(upgrade_nodes, "_upgrade_steps", install)
-        patch.setattr("gitmesh.app.upgrade.run._deploy", deploy)
-        return json.loads(house.run("upgrade", "--yes", "--format=json").splitlines()[-1])
 
 
 @pytest.mark.real

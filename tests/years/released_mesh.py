@@ -1,0 +1,117 @@
+"""Operate and upgrade an archived mesh with the current code."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from gitmesh.app.demo.postgres import PostgresServer, find_postgres
+from gitmesh.app.keys.first_keys import first_root_digest
+from gitmesh.app.nodes.install import Survey
+from gitmesh.app.remote.access import Route
+from gitmesh.app.upgrade import nodes as upgrade_nodes
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assess.verdict import Outcome
+from gitmesh.core.model.ids import node_of
+from gitmesh.trust.secret import Secret
+from tests.host.servers import ADDRESS, free_port, temporary_server
+from tests.real import require
+from tests.world import World
+from tests.years.operated_mesh import OperatedMesh, States
+from tests.years.released import (
+    CLUSTER,
+    CONFIG,
+    DUMP,
+    POSTGRES_ADDRESS,
+    STOPPED,
+    SUPERUSER,
+    load_dump,
+    move_cluster,
+)
+from tests.years.simulated_containers import QUICK, Addresses, Application
+
+ALWAYS_WAITING = "caddy@delphi"
+"""Caddy runs neither in the demo nor in these tests."""
+
+
+class ReleasedMesh(OperatedMesh):
+    """An archived mesh, whose server is managed by the fixture."""
+
+    def _play(self, node: str, failed: set[str]) -> bool:
+        return False
+
+    def states(self) -> States:
+        """Return the status of every assignment except Caddy and the shop, while it is stopped."""
+        states = dict(super().states())
+        assert states.pop(ALWAYS_WAITING)["state"] == "waiting"
+        if STOPPED in states and open_mesh(self.world.mesh).mesh.assignments[STOPPED].stopped:
+            assert states.pop(STOPPED)["state"] == "stopped" and not self.runs(STOPPED)
+        return states
+
+    def containers(self) -> dict[Path, tuple[int, bytes]]:
+        """Return the inode and content of each container's files. Replacing one would restart a service."""
+        folders = ("var/lib/gitmesh/files", "run/gitmesh/secrets")
+        found = (each for folder in folders for each in self.world.folder.glob(f"nodes/*/{folder}/*@*/**/*"))
+        return {each: (each.stat().st_ino, each.read_bytes()) for each in found if each.is_file()}
+
+    def has_jobs(self, id_: str) -> bool:
+        return any(self.world.root(node_of(id_)).glob(f"var/lib/gitmesh/files/{id_}/*.job.json"))
+
+    def runs(self, id_: str) -> bool:
+        return any(self.world.root("athens").glob(f"var/lib/gitmesh/files/{id_}/*.json"))
+
+    def expose_to_podman(self, node: str, server: PostgresServer, password: Path) -> None:
+        self._servers.mkdir()
+        (self._servers / node).write_text(f"{server.address} {server.port} {password}\n")
+
+    def gitea(self, node: str = "athens") -> Application:
+        return Application(self.world.root(node), f"gitea@{node}")
+
+
+@contextmanager
+def running(world: World) -> Iterator[ReleasedMesh]:
+    """Run the database of an archived mesh, from its dump or else from its own files."""
+    binaries = find_postgres()
+    require(binaries, "no PostgreSQL server is installed here (Debian: postgresql)")
+    password, has_dump = world.root("sparta") / SUPERUSER, (world.folder / DUMP).exists()
+
+    def server(folder: Path) -> PostgresServer:
+        assert binaries is not None
+        if not has_dump:
+            move_cluster(world.folder / CLUSTER, folder / "data", binaries)
+        where, log = (ADDRESS, free_port()), folder / "log"
+        return PostgresServer(binaries, folder / "data", password, *where, log=log, settings=QUICK)
+
+    with temporary_server(server) as sparta, Addresses({POSTGRES_ADDRESS: sparta}).played() as addresses:
+        if has_dump:
+            load_dump((world.folder / DUMP).read_text(), Secret(password.read_bytes()))
+            (world.folder / CONFIG).touch()  # the archive of 0.1.0 lacks it
+        house = ReleasedMesh(world, addresses, world.folder)
+        house.expose_to_podman("sparta", sparta, password)
+        house.fetch()
+        yield house
+
+
+def run_upgrade(house: ReleasedMesh) -> dict[str, object]:
+    """Run `gitmesh upgrade`, with a pull in place of each installation. Return its JSON result."""
+    root = first_root_digest(house.world.mesh)
+
+    def install(_: object, survey: Survey) -> tuple[()]:
+        house.pull(survey.host)
+        return ()
+
+    def deploy(*_: object) -> Outcome:
+        house.settle()
+        return Outcome.HEALTHY  # the command itself would wait for Caddy
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Survey, "of", lambda route, _: Survey(route, {"node": [route.host], "root": [root]}))
+        patch.setattr(upgrade_nodes, "route_in", lambda _, name: Route(name))
+        patch.setattr(upgrade_nodes, "machine_obstacles", lambda _: ())
+        patch.setattr(upgrade_nodes, "_upgrade_steps", install)
+        patch.setattr("gitmesh.app.upgrade.run._deploy", deploy)
+        return json.loads(house.run("upgrade", "--yes", "--format=json").splitlines()[-1])
