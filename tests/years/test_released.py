@@ -221,8 +221,7 @@ def test_gitea_moves_and_comes_back(house: ReleasedMesh, named: bool) -> None:
     """This also works if the mesh keeps its older formats."""
     secrets = house.gitea().secrets()
     if named:
-        house.world.edit("mesh.yaml", ["gitmesh"], __version__)
-        house.merge("the next release")
+        run_upgrade(house)
     for here, there in (("athens", "delphi"), ("delphi", "athens")):
         house.run("move", f"gitea@{here}", there)
         house.merge(f"gitea moves to {there}")
@@ -248,10 +247,8 @@ def test_gitea_moves_to_directories_copied_in_advance(house: ReleasedMesh) -> No
 @pytest.mark.system(except_for=[RELEASES[0], RELEASES[-1]])
 def test_mesh_adopts_new_formats_and_rotates_a_login(house: ReleasedMesh) -> None:
     world, secrets, contents = house.world, house.gitea().secrets(), lasting_contents(house.world)
-    house.world.edit("mesh.yaml", ["gitmesh"], __version__)
     before = read_revisions(world.deployed())
-    house.merge("the next release")
-    world.deploy()
+    run_upgrade(house)
     assert json.loads(world.deployed()["record.json"])["formats"] == FORMAT_RELEASES[-1]
     assert altered_revisions(before, read_revisions(world.deployed())) == {}
     house.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
