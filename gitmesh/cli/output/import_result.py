@@ -20,7 +20,6 @@ from gitmesh.composefile.common.ledger import (
     Topic,
     plaintext_warning,
 )
-from gitmesh.core.adopt.project_names import is_generic_project
 from gitmesh.core.model.mesh import Json
 from gitmesh.report.refusals import json as as_json
 from gitmesh.report.results.edit_result import edit_result_json
@@ -101,8 +100,8 @@ def print_failure(error: NothingImportedError, form: str) -> None:
 def _adopt_hint(result: ImportResult) -> str:
     """Return the instructions for keeping the data of a running project."""
     node = result.node or "NODE"
-    # A node only waits for a running project that has the module's name, or a generic one.
-    is_known = result.project.lower().replace("_", "-") == result.module or is_generic_project(result.project)
+    # A node is certain to wait only for a running project that has the module's name.
+    is_known = result.project.lower().replace("_", "-") == result.module
     unknown = (
         ""
         if is_known

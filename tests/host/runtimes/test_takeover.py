@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import subprocess
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -60,27 +61,34 @@ def test_predecessor_causes_a_wait_with_takeover_command(stranger, tmp_path, mon
     assert "gitmesh pull --take-over old" in describe_wait(ID, wait.on, wait.requirement)
 
 
-def test_a_project_with_a_generic_name_precedes_the_service_that_has_its_containers(tmp_path, monkeypatch):
+@pytest.mark.parametrize(
+    ("project", "running", "own", "waits"),
+    [
+        ("docker", "db web", "db web worker", True),
+        ("docker", "db", "db", True),
+        ("shop", "db web", "db web", False),
+        ("docker", "db", "db web", False),
+        ("docker", "db web wiki", "db web", False),
+    ],
+)
+def test_generic_project_is_known_by_its_containers(project, running, own, waits, tmp_path, monkeypatch):
     """The importer asks for another name, so the project's name cannot match the module's."""
-    web = replace(DB, image=OTHER.image)
-    spec = replace(STORE, provides={}, containers={"db": DB, "web": web, "worker": web})
-    running = {
-        project: [
-            replace(each, labels={"com.docker.compose.project": project, "com.docker.compose.service": name})
-            for name, each in (("db", SAME), ("web", replace(OTHER, id="2")))
-        ]
-        for project in ("docker", "shop")
-    }
-    database, *others = running["docker"]
-    declared = replace(DECLARATION, assignments={ID: spec})
-    (found,) = findings_with_container(database, tmp_path, monkeypatch, declared, others)
-    assert found.condition.reason is Reason.AWAITS_TAKE_OVER
 
-    filled = fill(declared, VALUES).assignments[ID]
-    for unrelated in (running["shop"], [database]):
-        monkeypatch.setattr(foreign_containers, "list_local_containers", lambda found=unrelated: found)
-        with RootDir(tmp_path) as root:
-            foreign_containers.ForeignContainers(root, "ours").check(filled, "db")
+    def image(name):
+        return SAME.image if name == "db" else f"example.org/{name}:1"
+
+    labels = {"com.docker.compose.project": project}
+    found = [
+        replace(SAME, id=name, image=image(name), labels=labels | {"com.docker.compose.service": name})
+        for name in running.split()
+    ]
+    spec = replace(
+        STORE, provides={}, containers={name: replace(DB, image=image(name)) for name in own.split()}
+    )
+    filled = fill(replace(DECLARATION, assignments={ID: spec}), VALUES).assignments[ID]
+    monkeypatch.setattr(foreign_containers, "list_local_containers", lambda: found)
+    with RootDir(tmp_path) as root, pytest.raises(ContainerError) if waits else nullcontext():
+        foreign_containers.ForeignContainers(root, "ours").check(filled, "db")
 
 
 def test_only_directories_of_this_container_are_expected(tmp_path, monkeypatch):

@@ -206,8 +206,7 @@ class ForeignContainers:
     def _precedes(self, filled: FilledAssignment, container: str, foreign: RunningContainer) -> bool:
         """Return whether `foreign` is the Compose service from which the container was imported.
 
-        A project with a generic name is imported under another one, so it must share an application's
-        container instead. A store or a provider's server would match that of any such project.
+        A project with a generic name is imported under another one, so only its containers identify it.
         """
         images = {name: each.spec.image for name, each in filled.containers.items()}
         if is_same_service(foreign, module_of(filled.id), container, images[container]):
@@ -215,9 +214,7 @@ class ForeignContainers:
         if filled.spec.provides or not is_generic_project(foreign.project):
             return False
         project = [each for each in self._running if each.project == foreign.project]
-        applications = (own for own in images.items() if not _is_store(own[1]))
-        shares_one = any(is_same_container(each, *own) for own in applications for each in project)
-        return shares_one and is_same_container(foreign, container, images[container])
+        return is_same_container(foreign, container, images[container]) and _runs_only(project, images)
 
     def take_over(self, filled: FilledAssignment, container: str) -> None:
         """Permanently stop the containers that this container is allowed to replace, keeping their data.
@@ -323,6 +320,17 @@ def _remove_container(engine: str, id_: str) -> None:
         if is_needed and run(engine, "update", "--restart=no", id_).returncode == 0:
             return
     run(engine, "rm", id_)
+
+
+def _runs_only(project: Sequence[RunningContainer], images: Mapping[str, str]) -> bool:
+    """Return whether the project runs the application with these `images` by container, and no other.
+
+    Unrelated projects often have the same stores, so those count only if there is nothing else.
+    """
+    running = [each for each in project if not _is_store(each.image)]
+    if not running:
+        return all(map(_is_store, images.values()))
+    return all(any(is_same_container(each, *own) for own in images.items()) for each in running)
 
 
 def _is_store(image: str) -> bool:
