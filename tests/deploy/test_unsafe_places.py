@@ -38,6 +38,11 @@ def test_deployed_place_does_not_permit_another() -> None:
     assert Code.PLACE_BAD in resolve_next(deployed_at("/home"), MESH, placed("/opt"))[1]
 
 
+def test_deployed_place_does_not_permit_a_second_service_there() -> None:
+    second = {MOVED: placed("/home")[APP].replace("app.example.org", "other.example.org")}
+    assert resolve_next(deployed_at("/home"), MESH, placed("/home"), second)[1] == {Code.PLACE_BAD}
+
+
 def test_deployed_place_follows_a_move() -> None:
     moved = {APP: None, MOVED: placed("/home", "as: app_athens\n")[APP]}
     assert deploy_next(deployed_at("/home"), MESH, moved).of("app@delphi").places == {"data": "/home"}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from gitmesh.core.definition.checker import place_fix
+from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.record import AssignmentRecord
@@ -18,9 +19,10 @@ def check_unsafe_places(draft: ResolutionDraft) -> tuple[list[Refusal], list[Ref
     refusals: list[Refusal] = []
     warnings: list[Refusal] = []
     found = list(find_unsafe_places(draft.mesh))
-    known = set(_recorded_places(draft)) if found else set()
+    in_use, left = (set(_places_in_use(draft)), set(_places_left(draft))) if found else (set(), set())
     for assignment, path, finding in found:
-        if (assignment.module, path.rstrip("/")) in known:
+        place = path.rstrip("/")
+        if (identity_of(assignment, None), place) in in_use or (assignment.module, place) in left:
             warnings.append(finding)
         else:
             refusals.append(finding)
@@ -42,11 +44,15 @@ def find_unsafe_places(mesh: Mesh) -> Iterator[tuple[Assignment, str, Refusal]]:
                 yield each, place, Refusal(Code.PLACE_BAD, f"{id_}.{name}", problem, at, answers=(fix,))
 
 
-def _recorded_places(draft: ResolutionDraft) -> Iterator[tuple[str, str]]:
-    """Yield (module, path) wherever a service has or had data. Nodes are ignored, so a move keeps a path."""
+def _places_in_use(draft: ResolutionDraft) -> Iterator[tuple[str, str]]:
+    """Yield (identity, path) for each deployed directory. An identity follows its service's moves."""
+    for entry in (*draft.record.assignments.values(), *draft.baseline.assignments.values()):
+        yield from ((entry.as_, each.rstrip("/")) for each in _paths_of(entry))
+
+
+def _places_left(draft: ResolutionDraft) -> Iterator[tuple[str, str]]:
+    """Yield (module, path) for each directory to which a service can return."""
     record = draft.record
-    for id_, entry in (*record.assignments.items(), *draft.baseline.assignments.items()):
-        yield from ((module_of(id_), each.rstrip("/")) for each in _paths_of(entry))
     copies = (copy for each in record.transfers.values() for copy in each.copies)
     for each in (*record.orphans.values(), *copies):
         yield module_of(each.assignment), each.where.rstrip("/")
