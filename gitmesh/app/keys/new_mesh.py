@@ -102,7 +102,7 @@ def _render_mesh_yaml(options: InitOptions) -> str:
         "# Nodes read origin and write only to mailbox.\n"
         "# On a forge, disable Actions and other CI in the mailbox: a node could push a workflow.\n"
         f"origin: {render(options.origin)}\nmailbox: {render(options.mailbox)}\n\n"
-        "# The gitmesh release that nodes run. Raise it after upgrading them to enable newer features.\n"
+        "# The gitmesh release that nodes run. `gitmesh upgrade` raises it.\n"
         f"gitmesh: {render(__version__)}\n\n"
         "# Keep recent requests on Caddy's node, for `gitmesh logs NAME --requests`.\n"
         "request-log: true\n\n"

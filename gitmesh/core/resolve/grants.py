@@ -39,7 +39,7 @@ def check_host_jobs(draft: ResolutionDraft) -> Iterator[Refusal]:
     for assignment in lacking_host_job_grant(mesh):
         fix = _grant_fix(assignment, HOST_JOB)
         if not is_strict(mesh.gitmesh):  # an older controller would refuse the grant
-            fix = Fix("review the job; an upgrade grants the jobs that already run", "gitmesh upgrade")
+            fix = Fix("review and deploy the job; an upgrade then grants it", "gitmesh upgrade")
         for job in host_jobs(mesh.modules[assignment.module]):
             yield _grant_refusal(assignment, HOST_JOB, job.at.child("host"), fix)
 
