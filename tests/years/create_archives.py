@@ -120,6 +120,7 @@ class Release:
 
     code: Path
     world: World
+    python: str = sys.executable
 
     def run(self, *arguments: str | Path, expect: tuple[int, ...] = (0,)) -> str:
         return self.run_python("-m", "gitmesh", *arguments, expect=expect)
@@ -127,7 +128,7 @@ class Release:
     def run_python(self, *arguments: str | Path, expect: tuple[int, ...] = (0,)) -> str:
         environment = {**os.environ, "PYTHONPATH": str(self.code)}
         environment |= {"RESTIC_REST_USERNAME": USER, "RESTIC_REST_PASSWORD": PASSWORD}
-        command = [sys.executable, "-P", *arguments]
+        command = [self.python, "-P", *arguments]
         done = subprocess.run(command, cwd=self.world.mesh, env=environment, capture_output=True, text=True)
         assert done.returncode in expect, (arguments, done.stdout, done.stderr)
         return done.stdout
@@ -166,13 +167,13 @@ def create_archives(revision: str) -> Iterator[Path]:
             _add_caller(release)
             _populate(release)
             release.run_python(released_alerts.__file__, hellas)
-            _dump(hellas)
-            yield _pack(hellas, HERE / f"{version}.tar.xz")
+            dump_databases(hellas)
+            yield pack(hellas, HERE / f"{version}.tar.xz")
             _back_up(release)
-            _dump(hellas)
-            yield _pack(hellas, BACKUPS / f"{version}.tar.xz")
+            dump_databases(hellas)
+            yield pack(hellas, BACKUPS / f"{version}.tar.xz")
             _back_up_continuously(release)
-        yield _pack(hellas, CONTINUOUS / f"{version}.tar.xz", without=DUMP)
+        yield pack(hellas, CONTINUOUS / f"{version}.tar.xz", without=DUMP)
 
 
 def _create_mesh(release: Release) -> None:
@@ -301,7 +302,7 @@ def _keep_only_the_feed(release: Release) -> None:
     release.deploy(rounds=2)
 
 
-def _dump(hellas: Path) -> None:
+def dump_databases(hellas: Path) -> None:
     address, port = POSTGRES_ADDRESS
     command = ["pg_dumpall", "--inserts", "-h", address, "-p", str(port), "-U", "postgres"]
     environment = {**os.environ, "PGPASSWORD": (hellas / "nodes/sparta" / SUPERUSER).read_text()}
@@ -309,7 +310,7 @@ def _dump(hellas: Path) -> None:
     (hellas / DUMP).write_text(_NON_SQL_LINES.sub("", dumped))
 
 
-def _pack(hellas: Path, archive: Path, without: str = CLUSTER) -> Path:
+def pack(hellas: Path, archive: Path, without: str = CLUSTER) -> Path:
     """Archive the mesh with packed git repositories, and with either the server's files or its dump."""
     for objects in sorted(hellas.rglob("objects")):
         git(objects.parent, "repack", "-adq")

@@ -13,6 +13,7 @@ from gitmesh.app.demo.postgres import PostgresServer, find_postgres
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.nodes.install import Survey
 from gitmesh.app.remote.access import Route
+from gitmesh.app.remote.waker import Waker
 from gitmesh.app.upgrade import nodes as upgrade_nodes
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assess.verdict import Outcome
@@ -47,7 +48,8 @@ class ReleasedMesh(OperatedMesh):
     def states(self) -> States:
         """Return the status of every assignment except Caddy and the shop, while it is stopped."""
         states = dict(super().states())
-        assert states.pop(ALWAYS_WAITING)["state"] == "waiting"
+        if (self.world.mesh / "modules/caddy").exists():
+            assert states.pop(ALWAYS_WAITING)["state"] == "waiting"
         if STOPPED in states and open_mesh(self.world.mesh).mesh.assignments[STOPPED].stopped:
             assert states.pop(STOPPED)["state"] == "stopped" and not self.runs(STOPPED)
         return states
@@ -73,7 +75,7 @@ class ReleasedMesh(OperatedMesh):
 
 
 @contextmanager
-def running(world: World) -> Iterator[ReleasedMesh]:
+def running(world: World, kind: type[ReleasedMesh] = ReleasedMesh) -> Iterator[ReleasedMesh]:
     """Run the database of an archived mesh, from its dump or else from its own files."""
     binaries = find_postgres()
     require(binaries, "no PostgreSQL server is installed here (Debian: postgresql)")
@@ -89,8 +91,9 @@ def running(world: World) -> Iterator[ReleasedMesh]:
     with temporary_server(server) as sparta, Addresses({POSTGRES_ADDRESS: sparta}).played() as addresses:
         if has_dump:
             load_dump((world.folder / DUMP).read_text(), Secret(password.read_bytes()))
+        if has_dump and (world.folder / CONFIG).parent.exists():
             (world.folder / CONFIG).touch()  # the archive of 0.1.0 lacks it
-        house = ReleasedMesh(world, addresses, world.folder)
+        house = kind(world, addresses, world.folder)
         house.expose_to_podman("sparta", sparta, password)
         house.fetch()
         yield house
@@ -98,20 +101,43 @@ def running(world: World) -> Iterator[ReleasedMesh]:
 
 def run_upgrade(house: ReleasedMesh) -> dict[str, object]:
     """Run `gitmesh upgrade`, with a pull in place of each installation. Return its JSON result."""
+
+    def deploy(*_: object) -> Outcome:
+        house.settle()
+        return Outcome.HEALTHY  # the command itself would wait for Caddy
+
+    with _installing_by_pulls(house) as patch:
+        patch.setattr("gitmesh.app.upgrade.run._deploy", deploy)
+        return json.loads(house.run("upgrade", "--yes", "--format=json").splitlines()[-1])
+
+
+def attempt_upgrade(house: ReleasedMesh) -> dict[str, object]:
+    """Like `run_upgrade`, for a mesh without Caddy. The command judges the deployment, and may fail."""
+
+    def wait(*_: object) -> None:
+        house.world.pass_time(60)
+        house.settle()
+
+    with _installing_by_pulls(house) as patch:
+        patch.setattr("gitmesh.app.waiting.await_deployment.monotonic", lambda: house.world.now)
+        patch.setattr("gitmesh.app.remote.access._direct_host", lambda node, _: node.name)
+        patch.setattr(Waker, "wake", lambda waker, node, _, tag, __: waker.finished.update({node: tag}))
+        patch.setattr(Waker, "wait", wait)
+        output = house.run("upgrade", "--yes", "--wait=5", "--format=json", expect=(0, 1, 3, 75))
+        return json.loads(output.splitlines()[-1])
+
+
+@contextmanager
+def _installing_by_pulls(house: ReleasedMesh) -> Iterator[pytest.MonkeyPatch]:
     root = first_root_digest(house.world.mesh)
 
     def install(_: object, survey: Survey) -> tuple[()]:
         house.pull(survey.host)
         return ()
 
-    def deploy(*_: object) -> Outcome:
-        house.settle()
-        return Outcome.HEALTHY  # the command itself would wait for Caddy
-
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Survey, "of", lambda route, _: Survey(route, {"node": [route.host], "root": [root]}))
         patch.setattr(upgrade_nodes, "route_in", lambda _, name: Route(name))
         patch.setattr(upgrade_nodes, "machine_obstacles", lambda _: ())
         patch.setattr(upgrade_nodes, "_upgrade_steps", install)
-        patch.setattr("gitmesh.app.upgrade.run._deploy", deploy)
-        return json.loads(house.run("upgrade", "--yes", "--format=json").splitlines()[-1])
+        yield patch
