@@ -26,6 +26,7 @@ from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.repo.git.objects import read_files, write_commit
 from gitmesh.repo.git.transport import Update, init_bare, push
 from gitmesh.repo.git.tree import open_tree
+from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
 from gitmesh.trust.declaration_bytes import declaration_blob, read_declaration
 from gitmesh.trust.document_bytes import read_slice, unsigned_bytes
@@ -47,6 +48,7 @@ ASSIGNMENTS = {
 }
 DATABASE = "gitea@athens.database"
 """The id of the one shared secret: sparta applies it, athens reads it."""
+CONTROLLER_SEAT = "mesh-controller"
 
 
 @dataclass
@@ -161,9 +163,17 @@ class World:
                 assert getattr(pulled, name) == getattr(glanced, name)
         return pulled
 
-    def use_manual_moves(self) -> None:
-        """Switch the mesh to release 0.2.0, in which the operator copies the data of every move."""
-        self.edit("mesh.yaml", ["gitmesh"], "0.2.0")
+    def use_manual_moves(self, *modules: str) -> None:
+        """Make the modules eligible for the controller's seat, so that the operator copies their data."""
+        for module in modules:
+            self.edit(f"modules/{module}/module.yaml", ["seats"], [*self._seats_of(module), CONTROLLER_SEAT])
+
+    def has_manual_moves(self, module: str) -> bool:
+        return CONTROLLER_SEAT in self._seats_of(module)
+
+    def _seats_of(self, module: str) -> list[str]:
+        file = self.mesh / f"modules/{module}/module.yaml"
+        return list(read(str(file), file.read_bytes())[0].get("seats", ()))
 
     def name_first_release(self) -> None:
         """Switch the mesh to release 0.1.0 and that release's Caddy module."""

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 from jsonschema import Draft202012Validator
 
-from gitmesh import __version__
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import sort_refusals
 from gitmesh.core.resolve.resolver import resolve
@@ -21,7 +20,6 @@ from tests.cases.support import HERE, REFUSED, mesh_files, record_of
 from tests.cli.commands.test_edits_after_rename import deploy
 from tests.cli.mesh_setup import apply_edit, gitmesh
 from tests.real import PROJECT
-from tests.template import fit_modules_to_release
 from tests.world import World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.rule("B10")]
@@ -175,11 +173,10 @@ def test_deployed_directory_wins_path_conflict(mesh):
 
 
 @pytest.mark.parametrize(
-    ("release", "note"), [("0.2.0", "not moved automatically"), ("0.3.0", "moves automatically")]
+    ("seats", "note"), [(["mesh-controller"], "not moved automatically"), ([], "moves automatically")]
 )
-def test_repinning_reports_whether_data_moves(mesh, release, note):
-    (mesh / "mesh.yaml").write_text((mesh / "mesh.yaml").read_text().replace(__version__, release))
-    fit_modules_to_release(mesh)
+def test_repinning_reports_whether_data_moves(mesh, seats, note):
+    (mesh / MODULE).write_text(f"{(mesh / MODULE).read_text()}seats: {json.dumps(seats)}\n")
     gitmesh("assign", "postgres", "delphi")
     assert note in gitmesh("pin", "gitea@athens", "database", "postgres@delphi").output
 

@@ -23,9 +23,9 @@ FIRST, SECOND = "var/lib/mesh/notes/data", "var/lib/mesh/elsewhere"
 @pytest.mark.parametrize("lies_at", [FIRST, SECOND])
 def test_next_move_names_the_actual_location(tmp_path, lies_at):
     world = World.begin(tmp_path)
-    world.use_manual_moves()
     athens = world.root("athens")
     world.write("modules/notes/module.yaml", NOTES)
+    world.use_manual_moves("notes")
     run(world, "assign", "notes", "athens")
     deploy(world)
     world.pull("athens")

@@ -23,8 +23,8 @@ def test_history_without_renames_or_moves_is_not_replayed(tmp_path: Path) -> Non
 
 def test_a_move_in_an_earlier_commit_blocks_a_first_deploy(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
-    world.use_manual_moves()
     world.write("modules/notes/module.yaml", NOTES)
+    world.use_manual_moves("notes")
     run(world, "assign", "notes", "athens")
     deploy(world)
     run(world, "move", "notes@athens", "sparta")

@@ -252,11 +252,8 @@ def test_recipe_has_its_documented_effect(house: RecipeRunner, title: str) -> No
     if title.startswith("Adopt"):
         (house.home("you") / "running.json").write_text(json.dumps([REDIS]))
     if title.startswith("Upgrade PostgreSQL"):
-        house.world.use_manual_moves()
-        module = house.world.mesh / "modules/postgres/module.yaml"
-        module.write_text(
-            re.sub(r"postgres:17\.12\S*", f"postgres:18.1@sha256:{'1' * 64}", module.read_text())
-        )
+        unrecognised = f"registry.example.org/database:18.1@sha256:{'1' * 64}"
+        house.world.edit("modules/postgres/module.yaml", ["containers", "postgres", "image"], unrecognised)
     around = (
         postgres_with_lost_database
         if title.startswith(WITH_SERVER)

@@ -33,15 +33,13 @@ INTERRUPTIONS = ("a hang-up", "a kill", "a kill and a start", "a power cut")
 @pytest.fixture(scope="module")
 def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabMesh]:
     """A mesh whose old server has data, with the new image uncommitted in the clone."""
-    both = both_images()
+    # A recognised image would be upgraded automatically.
+    both = {name.replace("postgres:18", "database:18"): each for name, each in both_images().items()}
     with lab(tmp_path_factory.mktemp("lab") / "machines", {FIRST_NODE: 13}) as booted:
         house = LabMesh(booted)
         house.prepare()
         old, new = Registry(booted).publish_all(both).values()
         house.sh(INIT, folder="~")
-        house.sh("sed -Ei 's/^gitmesh: .*/gitmesh: 0.2.0/; /^(check|request|ask|error)-/d' mesh.yaml")
-        house.sh("sed -i /keep-capabilities:/d modules/*/module.yaml")
-        house.sh("sed -i /^interface-addresses:/d nodes/*.yaml")
         house.use_image(POSTGRES, old)
         house.sh("git add -A && git commit -qm First && git push -qu origin main && gitmesh deploy")
         house.until("it works", lambda: pull_and_check(house), within=120)

@@ -1,7 +1,7 @@
 """Copy data from a laptop that cannot resolve node names, between nodes without mutual SSH access.
 
-The mesh uses the 0.2.0 formats, in which moves are manual. The tests share state and run in order. Commands
-printed by status run in dash, which has no pipefail.
+The service is eligible for the controller's seat, so its moves are manual. The tests share state and run in
+order. Commands printed by status run in dash, which has no pipefail.
 """
 
 from __future__ import annotations
@@ -25,9 +25,6 @@ INIT = f"""\
 gitmesh init hellas --name hellas --domain example.org --forge bare --origin {ORIGIN} --approve merge \
     --node delphi --address {MESH}.13
 cd hellas && git init --object-format=sha1 -b main && git remote add origin {ORIGIN}
-sed -i "s/^gitmesh: .*/gitmesh: '0.2.0'/" mesh.yaml
-sed -i "/^check-/d; /^request-log:/d; /^ask-to/d; /^error-/d; /^poll-/d" mesh.yaml
-sed -i /keep-capabilities:/d modules/*/module.yaml
 gitmesh genesis
 gitmesh node add delphi --on .
 gitmesh assign gitmesh-git delphi --hold mesh-git --place repo={REPO} --place ssh=/srv/git/.ssh
@@ -36,6 +33,7 @@ mkdir modules/notes
 """
 NOTES = """\
 module: notes
+seats: [mesh-controller]
 requires:
   database: {module: postgres-database}
   data: {host: directory, owner: '1000:1000', mode: '0750'}

@@ -1,4 +1,4 @@
-"""Fixtures that build the initial mesh once per process and format, and restore it for each test."""
+"""Fixtures that build the initial mesh once per process and kind of move, and restore it for each test."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh import __version__
 from gitmesh.app.demo.postgres import find_postgres
 from tests.in_process_git import in_process_git
 from tests.real import require
@@ -21,26 +20,31 @@ from tests.years.year import YEARS, Year
 
 
 @pytest.fixture(scope="session")
-def snapshot_of() -> Iterator[Callable[[str], World]]:
-    """A function that returns the initial snapshot in a release's format."""
+def snapshot_of() -> Iterator[Callable[..., World]]:
+    """A function that returns the initial snapshot, given whether its moves are manual."""
     require(find_postgres(), "no PostgreSQL server is installed here (Debian: postgresql)")
     require(shutil.which("rsync"), "rsync is not installed")
     with tempfile.TemporaryDirectory(prefix="gitmesh-year-") as name:
         Path(name).chmod(0o755)
-        yield cache(lambda release: create_snapshot(Path(name, release), release))
+
+        @cache
+        def snapshot(*, manual_moves: bool) -> World:
+            return create_snapshot(Path(name, "manual" if manual_moves else "automatic"), manual_moves)
+
+        yield snapshot
 
 
 @pytest.fixture
-def release() -> str:
-    """The release that the mesh names. Tests override it with the mark `with_manual_moves`."""
-    return __version__
+def manual_moves() -> bool:
+    """Whether the operator copies moved data. Tests override it with the mark `with_manual_moves`."""
+    return False
 
 
 @pytest.fixture
-def year(snapshot_of: Callable[[str], World], release: str) -> type[Year]:
+def year(snapshot_of: Callable[..., World], manual_moves: bool) -> type[Year]:
     """The simulation class, bound to the initial snapshot."""
     with in_process_git():
-        return type("Year", (Year,), {"begun": snapshot_of(release)})
+        return type("Year", (Year,), {"begun": snapshot_of(manual_moves=manual_moves)})
 
 
 @pytest.fixture

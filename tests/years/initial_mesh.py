@@ -31,10 +31,9 @@ REQUIRES = {
 """An application's requirements, by original name."""
 
 
-def create_world(folder: Path, release: str, now: int = NOW) -> World:
-    """Commit two servers and two applications in the format of `release`, without deploying them."""
+def create_world(folder: Path, now: int = NOW, *, manual_moves: bool = False) -> World:
+    """Commit two servers and two applications, without deploying them."""
     world = World.begin(folder, now)
-    world.edit("mesh.yaml", ["gitmesh"], release)
     shutil.rmtree(world.mesh / "assignments")
     for each in (world.mesh / "modules").iterdir():
         if each.name not in ("postgres", "gitmesh-vault"):
@@ -44,6 +43,8 @@ def create_world(folder: Path, release: str, now: int = NOW) -> World:
         file.write_text(file.read_text().replace("999:999", f"{owner.pw_uid}:{owner.pw_gid}"))
     for name, text in ASSIGNMENTS.items():
         world.write(f"assignments/{name}.yaml", text)
+    if manual_moves:
+        world.use_manual_moves("postgres")
     for module in ("notes", "tasks"):
         AppModule(module).write(world)
     # Allow only fast-forwards, as `git init --shared` and protected branches do.
@@ -78,7 +79,7 @@ class AppModule:
         return cls(module, int(_first_group(r"app:1\.(\d+)@", text)), names)
 
     def write(self, world: World) -> None:
-        """Write the definition to the clone."""
+        """Write the definition to the clone. Its moves are manual if those of the servers are."""
         was = {name: f", was: {before}" for name, before in self.was.items()}
         requires = "".join(
             f"  {name}: {{{REQUIRES[first]}{was.get(first, '')}}}\n" for first, name in self.names.items()
@@ -100,6 +101,8 @@ requires:
       /app: {files}
 """
         world.write(f"modules/{self.module}/module.yaml", text)
+        if world.has_manual_moves("postgres"):
+            world.use_manual_moves(self.module)
 
 
 def _first_group(pattern: str, text: str) -> str:
@@ -152,14 +155,15 @@ def initial_applications() -> list[TrackedApp]:
     ]
 
 
-def create_snapshot(folder: Path, release: str) -> World:
+def create_snapshot(folder: Path, manual_moves: bool) -> World:
     """Run the mesh for a day with one item per application, and return a snapshot.
 
     Simulations restore it to the original path, one at a time, because deploys contain origin's path.
     """
     (folder / "lived/world").mkdir(parents=True)
     with Addresses().played() as addresses:
-        house = OperatedMesh(create_world(folder / "lived/world", release), addresses, folder / "model")
+        world = create_world(folder / "lived/world", manual_moves=manual_moves)
+        house = OperatedMesh(world, addresses, folder / "model")
         try:
             house.settle()
             assert {each["state"] for each in house.states().values()} == {"applied"}

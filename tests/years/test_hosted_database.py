@@ -11,7 +11,6 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from gitmesh import __version__
 from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.data.command_guard import GUARDED
@@ -98,7 +97,7 @@ class Site:
 @pytest.fixture
 def start(snapshot_of):
     def start(node: str, shop_node: str = "athens") -> Site:
-        begun = snapshot_of(__version__)
+        begun = snapshot_of(manual_moves=False)
         world = restore_snapshot(begun, stack)
         hosted, addresses = stack.enter_context(hosted_postgres()), stack.enter_context(Addresses().played())
         addresses.servers[ADDRESS, hosted.server.port] = hosted.server

@@ -10,7 +10,6 @@ from collections.abc import Callable
 
 import pytest
 
-from gitmesh import __version__
 from tests.deploy.operators import ADA, BOB, appoint_approvers, approve
 from tests.host.data.test_transfers import Site
 from tests.recipe_runner import recipes
@@ -32,7 +31,7 @@ from tests.years.test_full_restore import (
 )
 from tests.years.year import Year, with_manual_moves
 
-pytestmark = [pytest.mark.soak, pytest.mark.real, pytest.mark.rule("S49"), with_manual_moves]
+pytestmark = [pytest.mark.soak, pytest.mark.real, pytest.mark.rule("S49")]
 
 
 # --- Renames before the vault recovers the key ---
@@ -110,8 +109,6 @@ def provoke_key_mismatch(lived: Year, how: str, *, early: bool = False, signed: 
 
 
 def test_automatic_move_does_not_deliver_another_key(lived: Year) -> None:
-    lived.world.edit("mesh.yaml", ["gitmesh"], __version__)
-    lived.house.merge("automatic moves")
     try:
         provoke_key_mismatch(lived, "move")
     finally:
@@ -126,6 +123,7 @@ def test_automatic_move_does_not_deliver_another_key(lived: Year) -> None:
         soak=[("move", False, True), ("node", False, False), ("requirement", True, False)],
     ),
 )
+@with_manual_moves
 def test_no_service_starts_with_another_key(lived: Year, how: str, early: bool, signed: bool) -> None:
     provoke_key_mismatch(lived, how, early=early, signed=signed)
     git(lived.world.mesh, "revert", "--no-edit", "HEAD")
@@ -148,6 +146,7 @@ FRESH_KEY = r"gitmesh assign \S+ \S+ --fresh key"
 
 
 @pytest.mark.parametrize("ways", cases([r"gitmesh node revoke \w+", FRESH_KEY], soak=[[FRESH_KEY]]))
+@with_manual_moves
 def test_fresh_accepts_a_different_key(lived: Year, ways: list[str]) -> None:
     why = provoke_key_mismatch(lived, "move")
     for way in ways:
@@ -159,6 +158,7 @@ def test_fresh_accepts_a_different_key(lived: Year, ways: list[str]) -> None:
     assert "notes@delphi.key" not in why
 
 
+@with_manual_moves
 def test_server_rejects_a_different_administrator_password(lived: Year) -> None:
     back_up(lived)
     change(lived, "assign postgres athens")
@@ -180,6 +180,7 @@ def test_server_rejects_a_different_administrator_password(lived: Year) -> None:
     assert "all services are healthy" in status(lived), status(lived)
 
 
+@with_manual_moves
 def test_service_without_a_directory_keeps_its_key_on_a_late_pull(lived: Year) -> None:
     house, file = lived.house, lived.world.mesh / "modules/rows/module.yaml"
     back_up(lived)
@@ -205,6 +206,7 @@ def test_service_without_a_directory_keeps_its_key_on_a_late_pull(lived: Year) -
     assert "all services are healthy" in status(lived), status(lived)
 
 
+@with_manual_moves
 def test_deliberately_replaced_key_is_accepted(lived: Year) -> None:
     tasks, anew = lived.software[1], ("remove tasks@sparta", "purge o1 o2 --yes", "purge o1 o2 --done")
     keys = [tasks.at(lived.world).secrets()["APP__KEY__FILE"].reveal()]
@@ -220,6 +222,7 @@ def test_deliberately_replaced_key_is_accepted(lived: Year) -> None:
 # --- Fixes and waiting for other nodes ---
 
 
+@with_manual_moves
 def test_a_key_outlasts_the_purge_of_some_of_its_data(lived: Year) -> None:
     back_up(lived)
     change(lived, "assign notes sparta --pin database=postgres@sparta")
@@ -234,6 +237,7 @@ def test_a_key_outlasts_the_purge_of_some_of_its_data(lived: Year) -> None:
     assert had.items() <= secrets(lived, "sparta").items()
 
 
+@with_manual_moves
 def test_lost_password_can_be_abandoned(lived: Year) -> None:
     back_up(lived)
     change_one_by_one(
@@ -252,6 +256,7 @@ def test_lost_password_can_be_abandoned(lived: Year) -> None:
     assert "all services are healthy" in status(lived), status(lived)
 
 
+@with_manual_moves
 def test_offline_node_is_not_awaited_if_another_had_the_key(lived: Year) -> None:
     house = lived.house
     house.nodes.remove("athens")  # it is off
@@ -270,6 +275,7 @@ def test_offline_node_is_not_awaited_if_another_had_the_key(lived: Year) -> None
     assert house.states()["tasks@delphi"]["state"] == "applied"
 
 
+@with_manual_moves
 def test_recovered_key_still_supersedes_earlier_keys(lived: Year) -> None:
     house = lived.house
     back_up(lived)
@@ -294,6 +300,7 @@ def test_recovered_key_still_supersedes_earlier_keys(lived: Year) -> None:
 
 
 @pytest.mark.parametrize("how", ["fresh", "handed twice"])
+@with_manual_moves
 def test_accidentally_replaced_key_is_recovered(lived: Year, how: str) -> None:
     house, world, file = lived.house, lived.world, lived.world.folder / "value"
     module, key = "modules/notes/module.yaml", "notes@athens.key"

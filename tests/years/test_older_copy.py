@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh import __version__
 from gitmesh.host.node.installation import read_installation
 from gitmesh.host.node.markers import folder_of
 from gitmesh.host.operate.boot import boot
@@ -300,8 +299,6 @@ def test_rename_during_a_move_keeps_the_copy_current(lived: Year, renamed: str) 
 
 
 def test_renamed_node_returns_to_fast_pulls(lived: Year) -> None:
-    lived.world.edit("mesh.yaml", ["gitmesh"], __version__)  # a node on another release always pulls fully
-    lived.house.merge("Select the current release")
     lived.a_machine_is_called_otherwise(1, 1)
     for _ in range(3):
         lived.world.pass_time(60)

@@ -12,7 +12,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from gitmesh import __version__
 from gitmesh.app.remove_node import lost_run
 from gitmesh.assess.from_format1 import _STATE_NAMES
 from gitmesh.core.declare import declarations
@@ -33,7 +32,7 @@ SEED = 1
 @pytest.fixture
 def start(snapshot_of):
     with ExitStack() as stack:
-        yield lambda seed: Operations(snapshot_of(__version__), seed, stack)
+        yield lambda seed: Operations(snapshot_of(manual_moves=False), seed, stack)
 
 
 @pytest.mark.rule("G8", "G18", "G19")

@@ -6,7 +6,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from gitmesh import __version__
 from gitmesh.app.remove_node.lost_preview import released_transfers
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.ids import node_of
@@ -91,7 +90,7 @@ class Shop:
 @pytest.fixture
 def shop(snapshot_of):
     with ExitStack() as stack:
-        yield Shop(Operations(snapshot_of(__version__), 0, stack))
+        yield Shop(Operations(snapshot_of(manual_moves=False), 0, stack))
 
 
 @pytest.mark.soak

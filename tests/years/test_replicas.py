@@ -10,7 +10,6 @@ from contextlib import ExitStack
 
 import pytest
 
-from gitmesh import __version__
 from tests.years.replica_operations import ReplicaOperations
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.in_process_git, pytest.mark.rule("B26")]
@@ -36,7 +35,7 @@ SCRIPT = (
 @pytest.fixture
 def start(snapshot_of):
     with ExitStack() as stack:
-        yield lambda seed: ReplicaOperations(snapshot_of(__version__), seed, stack)
+        yield lambda seed: ReplicaOperations(snapshot_of(manual_moves=False), seed, stack)
 
 
 def test_every_operation(start):

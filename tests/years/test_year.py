@@ -16,10 +16,8 @@ from hypothesis import HealthCheck, Phase, seed, settings
 from hypothesis.internal.conjecture import engine
 from hypothesis.stateful import run_state_machine_as_test
 
-from gitmesh import __version__
 from gitmesh.core.data.admission import ContentVerdict, classify_content
 from gitmesh.core.data.admission_types import DirectoryReason
-from gitmesh.core.model.format_versions import V0_2
 from gitmesh.deploy import publish
 from tests.in_process_git import in_process_git
 from tests.world import git
@@ -62,7 +60,7 @@ def _simulate(year: type[Year], number: int, *phases: Phase) -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("G8", "D5", "D9")
-@pytest.mark.parametrize("release", [__version__, V0_2])
+@pytest.mark.parametrize("manual_moves", [False, True], ids=["automatic", "manual"])
 def test_thirty_days_with_twenty_acts_lose_nothing(year: type[Year]) -> None:
     with in_process_git():
         _simulate(type("Month", (year,), {"each_once": True, "left": 20, "days": 30}), SEED, Phase.generate)

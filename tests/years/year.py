@@ -18,7 +18,6 @@ from hypothesis import assume, note
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
-from gitmesh.core.model.format_versions import V0_2
 from gitmesh.core.model.record import from_json
 from gitmesh.host.adapters.base import RejectedError
 from gitmesh.repo.git.last_record import last_record
@@ -30,8 +29,8 @@ from tests.years.operated_mesh import VAULT, OperatedMesh, States, alternate_nam
 from tests.years.simulated_containers import Addresses
 
 YEARS = int(os.environ.get("GITMESH_YEARS", "0"))
-with_manual_moves = pytest.mark.parametrize("release", [V0_2])
-"""Runs a test in the last format in which the operator copies the data of every move."""
+with_manual_moves = pytest.mark.parametrize("manual_moves", [True], ids=["manual"])
+"""Runs a test in a mesh in which the operator copies the data of every move."""
 
 
 @dataclass(frozen=True)

@@ -229,7 +229,7 @@ def test_move_before_first_deploy_does_not_wait_for_data(world, mesh):
     assert (
         "starts without waiting for data" in gitmesh("move", "wiki@athens", "sparta", "--repo", mesh).output
     )
-    world.use_manual_moves()
+    world.use_manual_moves("wiki")
     assert "waits on the new node" in gitmesh("move", "wiki@athens", "sparta", "--repo", world.mesh).output
 
 

@@ -3,7 +3,6 @@
 import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.core.model.format_versions import V0_2
 from tests.cli.mesh_setup import gitmesh
 from tests.world import git
 from tests.years.initial_mesh import REQUIRES, AppModule, create_world
@@ -23,7 +22,7 @@ def deploy(world):
 
 
 def test_rename_leaves_no_duplicate_pin_or_rotation(tmp_path):
-    world = create_world(tmp_path, V0_2)
+    world = create_world(tmp_path, manual_moves=True)
     run(world, "rotate", "notes@athens.database")
     names = {name: name for name in REQUIRES} | {"database": "db"}
     AppModule("notes", names=names, was={"database": "database"}).write(world)
@@ -36,7 +35,7 @@ def test_rename_leaves_no_duplicate_pin_or_rotation(tmp_path):
 @pytest.mark.parametrize("reverted", [False, True])
 @pytest.mark.system(except_for=["True"])
 def test_orphans_follow_empty_node_renamed_back(tmp_path, reverted):
-    world = create_world(tmp_path, V0_2)
+    world = create_world(tmp_path, manual_moves=True)
     run(world, "node", "rename", "athens", "corinth")
     deploy(world)
     run(world, "remove", "notes@corinth")

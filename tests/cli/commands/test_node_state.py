@@ -326,7 +326,7 @@ def test_a_paused_node_applies_nothing_new_until_it_is_resumed(world: World) -> 
 
 
 def test_a_move_to_a_paused_node_is_warned_of_and_fails_in_status(world: World) -> None:
-    world.use_manual_moves()
+    world.use_manual_moves("gitea")
     repo = ("--repo", world.mesh)
     world.edit("nodes/sparta.yaml", ["public"], "sparta.example.org")
     gitmesh("node", "pause", "sparta", "--reason", "a disk", "--until", "2099-01-01", *repo)

@@ -56,8 +56,7 @@ def test_unassign_does_not_free_source_of_pending_move(world):
 
 @pytest.mark.parametrize("moves", [True, False])
 def test_neither_place_of_an_unfinished_move_is_called_the_older_copy(world, moves):
-    run(world, "set", "vaultwarden", "database.connections", "--unset")  # the older format has no limits
-    world.use_manual_moves()
+    world.use_manual_moves("vaultwarden")
     if moves:
         run(world, "place", "vaultwarden@athens", "data", "/srv/other")
         deploy(world)

@@ -107,7 +107,7 @@ def test_operators_sign_rebuilt_record(world: World) -> None:
 
 @pytest.mark.rule("G1")
 def test_record_is_rebuilt_if_only_main_survives(world: World) -> None:
-    world.use_manual_moves()
+    world.use_manual_moves("postgres")
     require_approvals(world)
     world.edit("assignments/sparta/postgres.yaml", ["place", "data"], "/srv/one")
     world.commit_push()

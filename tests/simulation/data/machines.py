@@ -19,7 +19,6 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from gitmesh import __version__
 from gitmesh.app.demo import postgres
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup.wal import base as wal_base
@@ -221,7 +220,7 @@ class DataMachines:
 
 def _create_services(folder: Path) -> World:
     """`notes` has files and a database, and `orders` only a database. Their server is on athens."""
-    world = create_world(folder, __version__, START)
+    world = create_world(folder, START)
     git(world.mesh, "rm", "-rq", "assignments/athens", "assignments/sparta", "modules/tasks")
     git(world.mesh, "rm", "-q", "assignments/delphi/postgres.yaml")
     AppModule("orders").write(world)

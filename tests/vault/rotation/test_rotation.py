@@ -205,7 +205,7 @@ def test_secret_rotates_at_its_maximum_age(rotated: RotationMesh) -> None:
 
 @pytest.mark.rule("D9", "D5")
 def test_old_provider_keeps_the_login_until_the_new_one_works(rotated: RotationMesh) -> None:
-    rotated.world.use_manual_moves()
+    rotated.world.use_manual_moves("gitea")
     rotated.world.write("assignments/delphi/postgres.yaml", "")
     rotated.world.commit_push("a second server")
     rotated.deploy()
@@ -248,7 +248,7 @@ def test_old_provider_keeps_the_login_until_the_new_one_works(rotated: RotationM
 @pytest.mark.parametrize("phase", [Phase.ENSURE, Phase.MOVE, Phase.RETIRE])
 @pytest.mark.system(except_for=["move"])
 def test_pin_during_a_rotation_still_waits_for_the_copy(rotated: RotationMesh, phase: Phase) -> None:
-    rotated.world.use_manual_moves()
+    rotated.world.use_manual_moves("gitea")
     world = rotated.world
     world.write("assignments/delphi/postgres.yaml", "")
     rotated.ask(1)
@@ -270,7 +270,7 @@ def test_pin_during_a_rotation_still_waits_for_the_copy(rotated: RotationMesh, p
 @pytest.mark.rule("D9", "G10")
 def test_a_consumer_that_goes_back_to_its_provider_waits_for_the_vault(rotated: RotationMesh) -> None:
     """The new server, on the consumer's node, never starts. The old login is sealed again."""
-    rotated.world.use_manual_moves()
+    rotated.world.use_manual_moves("gitea")
     world = rotated.world
     world.write("assignments/athens/postgres.yaml", "")
     world.commit_push("a second server")
