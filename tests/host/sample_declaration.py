@@ -27,6 +27,7 @@ from gitmesh.core.model.declaration import (
 from gitmesh.core.model.rotation import Slot
 from gitmesh.host.fill.holes import SecretValue, Values
 from gitmesh.trust.secret import Secret
+from tests.formats import CURRENT_RELEASE
 
 DATABASE, ADMIN, STATS = "app@athens.database", "store@athens.admin", "site@athens.stats"
 PASSWORD = "GMCANARYdatabase/p%ss"
@@ -115,6 +116,7 @@ DECLARATION = Declaration(
     node="athens",
     address="10.7.0.11",
     root="/var/lib/mesh",
+    gitmesh=CURRENT_RELEASE,
     assignments={"app@athens": APP, "site@athens": SITE, "store@athens": STORE},
     secrets={
         DATABASE: SecretSpec(

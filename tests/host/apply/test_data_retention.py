@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 
 import pytest
@@ -11,9 +12,16 @@ from gitmesh.core.data.command_guard import GUARDED
 from gitmesh.core.model.declaration import DirectorySpec, MountSpec
 from gitmesh.core.model.record import DataOrigin
 from gitmesh.host.fill.holes import Values
+from gitmesh.host.node.markers import MARKER, marker_blob
 from gitmesh.host.node.state import StateStore
+from tests.host.apply.test_directory_checks import MINE
 from tests.host.fake_node import FILES, PASSWORD_FILE, SECRETS, Node, record_operations
 from tests.host.sample_declaration import ADMIN, DECLARATION, VALUES, with_assignment, with_container
+
+
+def mark(node: Node, location: str) -> None:
+    """Write the marker that a pull gives a directory with data."""
+    (node.path / location / MARKER).write_bytes(marker_blob(MINE))
 
 
 @pytest.mark.rule("E5")
@@ -72,6 +80,7 @@ def test_missing_data_directory_is_not_recreated(node: Node) -> None:
 def test_a_placement_that_moved_waits_for_its_data(node: Node) -> None:
     node.apply()
     (node.path / "var/lib/mesh/app/data/precious").write_text("data")
+    mark(node, "var/lib/mesh/app/data")
     directories = {"data": DirectorySpec("/mnt/disk2/app", "1000:1000", "0750")}
     moved = with_assignment(DECLARATION, "app@athens", directories=directories)
     outcome = node.apply(moved)["app@athens"]
@@ -85,6 +94,7 @@ def test_a_placement_that_moved_waits_for_its_data(node: Node) -> None:
 def test_partial_copy_needs_move_confirmation(node: Node) -> None:
     node.apply()
     (node.path / "var/lib/mesh/app/data/precious").write_text("data")
+    mark(node, "var/lib/mesh/app/data")
     (node.path / "mnt/app").mkdir(parents=True)
     (node.path / "mnt/app/precious").write_text("da")
     place = DirectorySpec(
@@ -95,6 +105,9 @@ def test_partial_copy_needs_move_confirmation(node: Node) -> None:
     assert "mv -T" in node.apply(moving)["app@athens"].failed[node.shown("mnt/app")]
     assert node.runtime.take() == [], "what runs goes on with its data"
     here = with_assignment(DECLARATION, "app@athens", directories={"data": replace(place, moving=None)})
+    assert node.apply(here)["app@athens"].result == "failed", "the marker is missing"
+    shutil.copytree(node.path / "var/lib/mesh/app/data", node.path / "mnt/app", dirs_exist_ok=True)
+    assert node.apply(moving)["app@athens"].result == "failed"
     assert node.apply(here)["app@athens"].result == "applied", "a commit says that the copy is whole"
 
 
@@ -115,4 +128,5 @@ def test_move_from_another_node_waits_for_data(node: Node) -> None:
     here = with_assignment(mounting, "app@athens", directories={"data": replace(place, moving=None)})
     assert "copy or restore it" in node.apply(here)["app@athens"].failed[node.shown("srv/app")]
     (node.path / "srv/app/sub/precious").write_text("data")
+    mark(node, "srv/app")
     assert node.apply(here)["app@athens"].started == ("web",)

@@ -27,9 +27,9 @@ from tests.host.sample_declaration import DECLARATION, with_assignment, with_con
 from tests.real import require
 
 APP, DATA, KEPT = "app@athens", "var/lib/mesh/app/data", "var/lib/gitmesh/content/app_athens/data"
+FIRST_FORMAT = replace(DECLARATION, gitmesh=None)
 MINE = Marker(DECLARATION.mesh, "app_athens", "data")
 OTHERS = replace(MINE, as_="vaultwarden_athens")
-NEWER = replace(DECLARATION, gitmesh="0.2.0")
 
 
 class Running(HealthRuntime):
@@ -53,7 +53,7 @@ class Machine(RollbackNode):
     def data(self) -> Path:
         return self.path / DATA
 
-    def pull(self, declaration: Declaration = NEWER) -> str:
+    def pull(self, declaration: Declaration = DECLARATION) -> str:
         """Apply the declaration and return the app's first failure, or an empty string."""
         self.now += 60
         done = self.settle(1, declaration, self.now)
@@ -65,7 +65,7 @@ class Machine(RollbackNode):
         """Return the declaration after a commit marks the directory as fresh."""
         directories = DECLARATION.assignments[APP].directories
         anew = {"data": replace(directories["data"], begun=begun)}
-        return with_assignment(NEWER, APP, directories=anew)
+        return with_assignment(DECLARATION, APP, directories=anew)
 
 
 @pytest.fixture
@@ -113,7 +113,7 @@ def test_empty_mount_point_waits_for_its_disk(machine: Machine) -> None:
 @pytest.mark.rule("G8", "G9")
 def test_reader_of_missing_directory_waits_without_rollback(machine: Machine) -> None:
     mounts = {"/books": MountSpec(f"/{DATA}/books", read_only=True, kind="access")}
-    reads = with_container(NEWER, "site@athens", "site", mounts=mounts)
+    reads = with_container(DECLARATION, "site@athens", "site", mounts=mounts)
     assert machine.pull(reads) == ""
     shutil.rmtree(machine.data)
     machine.runtime.running.clear()
@@ -165,7 +165,7 @@ def test_deleted_marker_is_restored_while_in_use(machine: Machine) -> None:
     machine.runtime.on = frozenset({f"/{DATA}"})
     (machine.data / MARKER).unlink()
     machine.now += 60
-    done = machine.settle(1, NEWER, machine.now)
+    done = machine.settle(1, DECLARATION, machine.now)
     (app,) = (each for each in done.outcomes if each.assignment == APP)
     assert machine.shown(f"{DATA}/{MARKER}") in app.drifted and app.failed == {}
     assert marker_in(machine.root, DATA) == MINE
@@ -206,11 +206,11 @@ def test_data_from_before_a_fresh_start_is_refused(machine: Machine) -> None:
 @pytest.mark.rule("G8")
 def test_older_formats_start_fresh_by_a_node_command(machine: Machine) -> None:
     shutil.rmtree(machine.data)
-    command = machine.pull(DECLARATION).partition("to start with no data: ")[2]
+    command = machine.pull(FIRST_FORMAT).partition("to start with no data: ")[2]
     subprocess.run(["sh", "-ec", command], check=True)
-    assert "has disappeared" in machine.pull(DECLARATION)
+    assert "has disappeared" in machine.pull(FIRST_FORMAT)
     machine.data.mkdir()
-    assert machine.pull(DECLARATION) == ""
+    assert machine.pull(FIRST_FORMAT) == ""
 
 
 @pytest.mark.rule("G8", "E5")
@@ -229,12 +229,12 @@ def test_legacy_directory_is_marked_only_if_it_has_content(machine: Machine) -> 
 def test_confirmed_move_waits_for_missing_data(machine: Machine) -> None:
     """The copy from another node failed, but a commit marks the data as moved."""
     place = DirectorySpec("/srv/app", "1000:1000", "0750", moving=DataOrigin("delphi", "/srv/app"))
-    moving = with_assignment(NEWER, APP, directories={"data": place})
+    moving = with_assignment(DECLARATION, APP, directories={"data": place})
     assert "rsync" in machine.pull(moving)
-    lost = machine.pull(with_assignment(NEWER, APP, directories={"data": replace(place, lost=True)}))
+    lost = machine.pull(with_assignment(DECLARATION, APP, directories={"data": replace(place, lost=True)}))
     assert "on delphi, which is revoked; restore a backup to " in lost and "--moved data" in lost
     assert "rsync" not in lost, "nobody copies from a machine that was stolen"
-    moved = with_assignment(NEWER, APP, directories={"data": replace(place, moving=None)})
+    moved = with_assignment(DECLARATION, APP, directories={"data": replace(place, moving=None)})
     (machine.data / "precious").unlink()
     assert machine.pull(moved).startswith("empty since ")
     (machine.path / "srv/app/copied").write_text("data")
@@ -249,7 +249,7 @@ def test_returning_data_replaces_the_stale_copy(machine: Machine) -> None:
 
     def back(node: str) -> str:
         moving = replace(here, moving=DataOrigin(node, "/srv/app"))
-        return machine.pull(with_assignment(NEWER, APP, directories={"data": moving}))
+        return machine.pull(with_assignment(DECLARATION, APP, directories={"data": moving}))
 
     newer = machine.path / "srv/app"
     aside = f"-@-1 --delete -b --backup-dir={machine.data}.until-$(date +%s)"
@@ -278,7 +278,7 @@ def test_copy_command_moves_stale_files_aside(machine: Machine, marked: bool) ->
     if not marked:
         (machine.data / MARKER).unlink()
     for second, has in enumerate(({"newer"}, set[str]())):
-        message = machine.pull(with_assignment(NEWER, APP, directories={"data": moving}))
+        message = machine.pull(with_assignment(DECLARATION, APP, directories={"data": moving}))
         command = message.partition("copy the data: ")[2].partition(", then confirm the move")[0]
         command = command.replace("delphi:/srv/app", str(there)).replace("$(date +%s)", str(second))
         subprocess.run(["sh", "-ec", command], check=True)
@@ -295,7 +295,7 @@ def test_older_formats_accept_a_copy_without_a_marker(
     (machine.path / "srv/app").mkdir(parents=True)
     (machine.path / "srv/app/precious").write_text("data")
     moved = {"data": DirectorySpec("/srv/app", "1000:1000", "0750")}
-    assert machine.pull(with_assignment(DECLARATION, APP, directories=moved)) == ""
+    assert machine.pull(with_assignment(FIRST_FORMAT, APP, directories=moved)) == ""
     assert marker_in(machine.root, "srv/app") == MINE
 
 
@@ -303,16 +303,16 @@ def test_empty_directory_moves_without_waiting(machine: Machine) -> None:
     (machine.data / "precious").unlink()
     place = DirectorySpec("/srv/app", "1000:1000", "0750", moving=DataOrigin("athens", f"/{DATA}"))
     for _ in range(2):
-        assert machine.pull(with_assignment(NEWER, APP, directories={"data": place})) == ""
+        assert machine.pull(with_assignment(DECLARATION, APP, directories={"data": place})) == ""
     assert list(machine.data.iterdir()) == []
 
 
 @pytest.mark.rule("D5")
 def test_purged_directory_is_not_reported_missing(machine: Machine) -> None:
-    fewer = {id_: each for id_, each in NEWER.assignments.items() if id_ != APP}
-    machine.settle(2, replace(NEWER, assignments=fewer), machine.now)
+    fewer = {id_: each for id_, each in DECLARATION.assignments.items() if id_ != APP}
+    machine.settle(2, replace(DECLARATION, assignments=fewer), machine.now)
     orphan = Orphan("directory", APP, "data", "athens", f"/{DATA}")
-    named = replace(NEWER, assignments=fewer, purging={"o1": orphan})
+    named = replace(DECLARATION, assignments=fewer, purging={"o1": orphan})
     assert purge(machine.root, named, StateStore(machine.root).applied(), already_purged=()).ids == ["o1"]
     assert machine.pull() == ""
 
@@ -324,7 +324,7 @@ def test_module_renamed_twice_waits_for_its_data(machine: Machine, settled: str)
     def called(name: str) -> str:
         """Apply the module under `name` without confirming the move, and return its failure."""
         place = DirectorySpec(f"/srv/{name}", "1000:1000", "0750", moving=DataOrigin("athens", f"/{DATA}"))
-        declared = with_container(NEWER, APP, "web", mounts={"/data": MountSpec(f"/srv/{name}")})
+        declared = with_container(DECLARATION, APP, "web", mounts={"/data": MountSpec(f"/srv/{name}")})
         declared = with_assignment(declared, APP, directories={"data": place})
         others = {id_: each for id_, each in declared.assignments.items() if id_ != APP}
         id_ = f"{name}@athens"

@@ -29,7 +29,15 @@ from gitmesh.host.node.markers import MARKER, folder_of, marker_blob
 from gitmesh.host.node.programs import run
 from gitmesh.host.pull.transfers import manual_upgrade as upgrade
 from gitmesh.host.runtimes import start_guard
-from tests.host.apply.test_directory_checks import APP, DATA, MINE, NEWER, OTHERS, Machine, directory_state
+from tests.host.apply.test_directory_checks import (
+    APP,
+    DATA,
+    FIRST_FORMAT,
+    MINE,
+    OTHERS,
+    Machine,
+    directory_state,
+)
 from tests.host.sample_declaration import DECLARATION, with_assignment, with_container
 from tests.real import require
 
@@ -38,7 +46,7 @@ pytestmark = pytest.mark.rule("G8")
 
 def moved() -> Declaration:
     place = DirectorySpec(f"/{DATA}", "1000:1000", "0750", moved=True)
-    return with_assignment(NEWER, APP, directories={"data": place})
+    return with_assignment(DECLARATION, APP, directories={"data": place})
 
 
 def test_node_that_missed_a_move_waits_for_data(machine: Machine) -> None:
@@ -52,14 +60,14 @@ def test_upgrade_does_not_suggest_copying_incompatible_files(machine: Machine, n
     assert machine.pull() == ""
     (machine.data / "precious").write_text("data")
     place = DirectorySpec("/srv/app", "1000:1000", "0750", moving=DataOrigin(node, f"/{DATA}"), earlier="17")
-    message = machine.pull(with_assignment(NEWER, APP, directories={"data": place}))
+    message = machine.pull(with_assignment(DECLARATION, APP, directories={"data": place}))
     assert "by version 17" in message and message.endswith("gitmesh assign app athens --moved data")
     assert "mv " not in message and "rsync" not in message
 
 
 def upgrading(to: str = "/srv/app") -> Declaration:
     place = DirectorySpec(to, "1000:1000", "0750", moving=DataOrigin("athens", f"/{DATA}"), earlier="17")
-    return with_assignment(NEWER, APP, directories={"data": place})
+    return with_assignment(DECLARATION, APP, directories={"data": place})
 
 
 def old_version_may_start(machine: Machine) -> bool:
@@ -69,7 +77,7 @@ def old_version_may_start(machine: Machine) -> bool:
     return subprocess.run(asked, capture_output=True).returncode == 0
 
 
-@pytest.mark.parametrize("then", [NEWER, upgrading("/srv/other")], ids=["a revert", "another place"])
+@pytest.mark.parametrize("then", [DECLARATION, upgrading("/srv/other")], ids=["a revert", "another place"])
 def test_old_version_can_restart_until_data_is_migrated(machine: Machine, then: Declaration) -> None:
     assert machine.pull() == ""
     (machine.data / "precious").write_text("data")
@@ -98,7 +106,9 @@ def test_upgrade_requires_postgres_with_mounted_pgdata(
         return str(refused.value)
 
     server = ContainerSpec("postgres:18", mounts={"/var/lib/postgresql/data": MountSpec("/srv/app")})
-    declared = replace(NEWER, assignments={APP: AssignmentSpec("app_athens", containers={"db": server})})
+    declared = replace(
+        DECLARATION, assignments={APP: AssignmentSpec("app_athens", containers={"db": server})}
+    )
     filled = fill(declared, Values()).assignments[APP]
     assert "manually (see `gitmesh help upgrade-database`" in refusal()
     assert "set PGDATA" in refusal(PG_MAJOR="18", PGDATA="/var/lib/postgresql/18/docker")
@@ -108,7 +118,7 @@ def test_upgrade_refuses_a_downgrade(monkeypatch: pytest.MonkeyPatch) -> None:
     server = ContainerSpec("postgres:15", mounts={"/var/lib/postgresql/data": MountSpec("/srv/app")})
     waiting = upgrading().assignments[APP].directories
     spec = AssignmentSpec("app_athens", directories=waiting, containers={"db": server})
-    declared = replace(NEWER, assignments={APP: spec})
+    declared = replace(DECLARATION, assignments={APP: spec})
     monkeypatch.setattr(cluster_servers, "image_environment", lambda image: {"PG_MAJOR": "15"})
     monkeypatch.setattr(upgrade, "image_environment", lambda image: {"PG_MAJOR": "15"})
     with pytest.raises(upgrade.UpgradeError, match="from version 17 to 15"):
@@ -122,7 +132,7 @@ def test_upgrade_ignores_data_from_an_earlier_upgrade(
 ) -> None:
     def version(place: DirectorySpec) -> upgrade.DeclaredServer:
         server = ContainerSpec("postgres", mounts={"/var/lib/postgresql/data": MountSpec(place.location)})
-        declared = with_assignment(NEWER, APP, directories={"data": place}, containers={"db": server})
+        declared = with_assignment(DECLARATION, APP, directories={"data": place}, containers={"db": server})
         return upgrade.find_server(fill(declared, Values()).assignments[APP], place.location)
 
     assert machine.pull() == ""
@@ -170,10 +180,10 @@ def test_other_directories_are_checked_during_pending_upgrade(machine: Machine) 
         return " ".join(why for each in done.outcomes for why in each.failed.values())
 
     more = machine.path / "srv/more"
-    assert pull(NEWER) == ""
+    assert pull(DECLARATION) == ""
     for folder in (machine.data, more):
         (folder / "precious").write_text("data")
-    assert pull(NEWER) == "" and "still running" in pull(upgrading())
+    assert pull(DECLARATION) == "" and "still running" in pull(upgrading())
     more.rename(machine.path / "aside")
     message = pull(upgrading())
     assert (
@@ -188,8 +198,8 @@ def test_pending_upgrade_reports_a_stopped_service_as_stopped(machine: Machine) 
     assert machine.pull() == ""
     (machine.data / "precious").write_text("data")
     assert machine.pull() == "" and "still running" in machine.pull(upgrading())
-    others = {id_: each for id_, each in NEWER.assignments.items() if id_ != APP}
-    machine.settle(1, replace(NEWER, assignments=others), machine.now)
+    others = {id_: each for id_, each in DECLARATION.assignments.items() if id_ != APP}
+    machine.settle(1, replace(DECLARATION, assignments=others), machine.now)
     for _ in ("it is assigned again", "a pull later"):
         message = machine.pull(upgrading())
         assert "still running" not in message and "does not start until you do that or revert" in message
@@ -201,7 +211,7 @@ def test_upgrade_confirmed_early_waits_for_the_dump(machine: Machine) -> None:
     (machine.data / "precious").write_text("data")
     assert machine.pull() == ""
     place = DirectorySpec("/srv/app", "1000:1000", "0750", earlier="17")
-    declared = with_assignment(NEWER, APP, directories={"data": place})
+    declared = with_assignment(DECLARATION, APP, directories={"data": place})
     message = machine.pull(declared)
     assert "by version 17" in message and "mv " not in message
     (machine.path / "srv/app/half-loaded").mkdir(parents=True)
@@ -217,7 +227,7 @@ def test_fresh_start_at_a_new_location_does_not_wait(machine: Machine, earlier: 
     assert machine.pull() == ""
     before = directory_state(machine.data)
     place = DirectorySpec("/srv/app", "1000:1000", "0750", begun=1, earlier=earlier)
-    assert machine.pull(with_assignment(NEWER, APP, directories={"data": place})) == ""
+    assert machine.pull(with_assignment(DECLARATION, APP, directories={"data": place})) == ""
     assert directory_state(machine.data) == before
 
 
@@ -243,8 +253,8 @@ def test_data_can_move_to_a_child_or_parent_directory(machine: Machine, to: str)
     assert machine.pull() == ""
     place = DirectorySpec(f"/{to}", "1000:1000", "0750")
     moving = replace(place, moving=DataOrigin("athens", f"/{DATA}"))
-    run_move_command(machine.pull(with_assignment(NEWER, APP, directories={"data": moving})))
-    assert machine.pull(with_assignment(NEWER, APP, directories={"data": place})) == ""
+    run_move_command(machine.pull(with_assignment(DECLARATION, APP, directories={"data": moving})))
+    assert machine.pull(with_assignment(DECLARATION, APP, directories={"data": place})) == ""
     assert {each.name for each in (machine.path / to).iterdir()} == {MARKER, "precious"}
 
 
@@ -254,7 +264,7 @@ def test_no_copy_hint_targets_a_foreign_directory(machine: Machine) -> None:
     (machine.data / MARKER).write_bytes(marker_blob(OTHERS))
     before = directory_state(machine.data)
     place = DirectorySpec(f"/{DATA}", "1000:1000", "0750", moving=DataOrigin("delphi", "/srv/app"))
-    message = machine.pull(with_assignment(NEWER, APP, directories={"data": place}))
+    message = machine.pull(with_assignment(DECLARATION, APP, directories={"data": place}))
     assert "holds `data` of vaultwarden_athens" in message and "rsync" not in message
     assert directory_state(machine.data) == before
 
@@ -266,7 +276,7 @@ def prepare_return_move(machine: Machine, *, lost: bool = False) -> None:
     assert machine.pull() == ""
     machine.runtime.running.clear()
     place = DirectorySpec(f"/{DATA}", "1000:1000", "0750", moving=DataOrigin("delphi", "/srv/app"), lost=lost)
-    assert "delphi" in machine.pull(with_assignment(NEWER, APP, directories={"data": place}))
+    assert "delphi" in machine.pull(with_assignment(DECLARATION, APP, directories={"data": place}))
     machine.runtime.take()
 
 
@@ -297,7 +307,7 @@ def test_any_backup_is_accepted_after_source_node_is_revoked(machine: Machine) -
 def arrived_declaration(moves: int) -> Declaration:
     arrival = Arrival("delphi", "/srv/app", moves)
     place = DirectorySpec(f"/{DATA}", "1000:1000", "0750", moved=True, came=arrival)
-    return with_assignment(NEWER, APP, directories={"data": place})
+    return with_assignment(DECLARATION, APP, directories={"data": place})
 
 
 def test_move_confirmed_early_still_shows_copy_command(machine: Machine) -> None:
@@ -324,12 +334,12 @@ def test_older_formats_distinguish_returned_from_stale_copy(
     prepare_return_move(machine)
     delphi = Machine(tmp_path_factory.mktemp("delphi"))
     place = DirectorySpec(f"/{DATA}", "1000:1000", "0750", moving=DataOrigin("sparta", "/srv/app"))
-    assert delphi.pull(with_assignment(DECLARATION, APP, directories={"data": place}))
+    assert delphi.pull(with_assignment(FIRST_FORMAT, APP, directories={"data": place}))
     shutil.copytree(machine.data, delphi.data, dirs_exist_ok=True)
-    assert delphi.pull(DECLARATION) == ""
+    assert delphi.pull(FIRST_FORMAT) == ""
     delphi.root.close()
     (delphi.data / MARKER).replace(machine.data / MARKER)
-    assert machine.pull(DECLARATION) == ""
+    assert machine.pull(FIRST_FORMAT) == ""
 
 
 def test_data_confirmation_applies_to_one_wait(machine: Machine) -> None:
@@ -383,7 +393,7 @@ def mount(machine: Machine) -> Iterator[Mount]:
 def placed(to: str, *, said: bool = False) -> Declaration:
     """Return a declaration that moves the directory to `to`. `said` confirms the move."""
     place = DirectorySpec(to, "1000:1000", "0750", moving=None if said else DataOrigin("athens", f"/{DATA}"))
-    return with_assignment(NEWER, APP, directories={"data": place})
+    return with_assignment(DECLARATION, APP, directories={"data": place})
 
 
 def with_files(machine: Machine) -> dict[str, bytes]:
@@ -456,7 +466,7 @@ def test_partial_copy_before_confirmation_blocks_the_start(machine: Machine, mou
         os.utime(each, (0, 0))  # rsync skips a directory's time if the second matches
     mount("mnt", "1m")
     place = DirectorySpec("/mnt", "1000:1000", "0750", moving=DataOrigin(node, f"/{DATA}"))
-    assert machine.pull(with_assignment(NEWER, APP, directories={"data": place}))
+    assert machine.pull(with_assignment(DECLARATION, APP, directories={"data": place}))
     time.sleep(0.02)  # file timestamps are coarse
     copy = ["rsync", "-a", "--bwlimit=8m", f"{machine.data}/", f"{machine.path}/mnt/"]
     assert subprocess.run(copy, capture_output=True).returncode
@@ -490,7 +500,7 @@ def test_symlinked_directory_works_once_placed_at_real_path(machine: Machine) ->
 def test_service_is_stopped_while_its_directory_moves(machine: Machine, said: bool, older_copy: bool) -> None:
     def at(to: str, origin: str | None) -> Declaration:
         moving = None if origin is None else DataOrigin("athens", origin)
-        declared = with_container(NEWER, APP, "web", mounts={"/data": MountSpec(to)})
+        declared = with_container(DECLARATION, APP, "web", mounts={"/data": MountSpec(to)})
         place = DirectorySpec(to, "1000:1000", "0750", moving=moving)
         return with_assignment(declared, APP, directories={"data": place})
 

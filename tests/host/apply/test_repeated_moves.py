@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import DirectorySpec
 from gitmesh.core.model.record import DataOrigin
-from tests.host.apply.test_directory_checks import APP, DATA, NEWER, Machine
+from tests.host.apply.test_directory_checks import APP, DATA, Machine
 from tests.host.apply.test_directory_moves import files_in, placed, run_first_command, with_files
-from tests.host.sample_declaration import with_assignment
+from tests.host.sample_declaration import DECLARATION, with_assignment
 
 pytestmark = pytest.mark.rule("G8")
 
@@ -27,7 +27,7 @@ def test_a_move_from_a_disk_that_is_missing_names_that_disk(
     assert machine.pull(placed("/srv/app", said=True)) == ""
     disk = new.rename(machine.path / "unmounted")
     place = DirectorySpec(f"/{DATA}", "1000:1000", "0750", moving=DataOrigin("athens", "/srv/app"))
-    back = NEWER if said else with_assignment(NEWER, APP, directories={"data": place})
+    back = DECLARATION if said else with_assignment(DECLARATION, APP, directories={"data": place})
     for _ in range(2):
         message = machine.pull(back)
         assert (
@@ -37,7 +37,7 @@ def test_a_move_from_a_disk_that_is_missing_names_that_disk(
     disk.rename(new)
     message = machine.pull(back)
     assert run_first_command(message[message.index("its data is still in") :])
-    assert machine.pull(NEWER) == "" and files_in(machine.data) == files
+    assert machine.pull(DECLARATION) == "" and files_in(machine.data) == files
 
 
 @pytest.mark.parametrize("brought", [False, True])
@@ -46,7 +46,7 @@ def test_data_is_found_at_an_unconfirmed_location(machine: Machine, brought: boo
     assert not brought or run_first_command(message)
     place = placed("/srv/app").assignments[APP].directories["data"]
     place = replace(place, unconfirmed=(DataOrigin("athens", "/srv/pap"),))
-    corrected = with_assignment(NEWER, APP, directories={"data": place})
+    corrected = with_assignment(DECLARATION, APP, directories={"data": place})
     message = machine.pull(corrected)
     assert ("/srv/pap" in message) == brought and run_first_command(message)
     assert machine.pull(corrected) == "" and files_in(machine.path / "srv/app") == files
@@ -57,7 +57,7 @@ def test_data_is_found_at_a_reverted_location(machine: Machine, brought: bool) -
     files, message = with_files(machine), machine.pull(placed("/srv/pap"))
     assert not brought or run_first_command(message)
     place = DirectorySpec(f"/{DATA}", "1000:1000", "0750", left="/srv/pap")
-    back = with_assignment(NEWER, APP, directories={"data": place})
+    back = with_assignment(DECLARATION, APP, directories={"data": place})
     assert not brought or run_first_command(machine.pull(back))
     assert machine.pull(back) == "" and files_in(machine.data) == files
 
@@ -67,7 +67,7 @@ def test_old_copy_is_not_offered_after_a_completed_move(machine: Machine) -> Non
     machine.pull(placed("/srv/app"))
     shutil.copytree(machine.data, machine.path / "srv/app")
     place = DirectorySpec("/srv/app", "1000:1000", "0750", left=f"/{DATA}")
-    declared = with_assignment(NEWER, APP, directories={"data": place})
+    declared = with_assignment(DECLARATION, APP, directories={"data": place})
     assert machine.pull(declared) == ""
     (machine.path / "srv/app").rename(machine.path / "unmounted")
     assert "is still in" not in (message := machine.pull(declared)) and "mount or restore it" in message

@@ -15,7 +15,6 @@ from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.core.model.declaration import (
     AssignmentSpec,
 )
-from gitmesh.core.model.format_versions import V0_4
 from tests.host.sample_declaration import DECLARATION
 from tests.real import PROJECT
 
@@ -33,7 +32,7 @@ def simulated_environment(folder: Path, specs: Mapping[str, AssignmentSpec]) -> 
     """Simulate ssh, the container engines and the node delphi in `folder`; return the environment."""
     (folder / "var/lib/gitmesh").mkdir(parents=True, exist_ok=True)
     its_own = {id_: each for id_, each in specs.items() if id_.endswith("@delphi")}
-    declaration = replace(DECLARATION, name="hellas", node="delphi", assignments=its_own, gitmesh=V0_4)
+    declaration = replace(DECLARATION, name="hellas", node="delphi", assignments=its_own)
     (folder / "declaration").write_bytes(pickle.dumps(declaration))
     programs = {"ssh": _SSH, "podman": _PODMAN, "docker": _DOCKER, "gitmesh": _GITMESH}
     for name, text in {**programs, "mariadb": MARIADB_CLIENT, "mariadb-dump": MARIADB_CLIENT}.items():
