@@ -33,8 +33,7 @@ ROUTES = {f"{SHOP}.web": "r"}
 def confirmed(state=CopyState.ANSWERED, routes=ROUTES, of_edge=(), **athens):
     copies = {SHOP: CopyConfirmation("r", state, {SECRET: 2})} if state else {}
     delphi = {"confirmed": Confirmations(routes=routes), "conditions": of_edge}
-    status = reports(athens={"confirmed": Confirmations(copies), **athens}, delphi=delphi)
-    return replace(status, formats="0.7.0")
+    return reports(athens={"confirmed": Confirmations(copies), **athens}, delphi=delphi)
 
 
 def result_in(status, **scope):
@@ -97,7 +96,7 @@ def test_a_rejected_secret_fails_the_change_that_supplied_it(version, since, sta
 
 def test_an_older_format_leaves_a_secret_unverified():
     scope = {"parts": {SHOP: frozenset([RevisionPart.SECRETS])}}
-    result = result_in(reports(), **scope)
+    result = result_in(reports(formats="0.6.0"), **scope)
     assert result.state is ChangeState.DONE
     assert "secret unverified" in render_comment(result, CommentFacts())
 

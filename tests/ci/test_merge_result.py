@@ -44,9 +44,8 @@ def result_in(status, scope=SCOPE):
 
 
 def with_site_result(result, has_page=True, **fields):
-    status = on_athens(outcomes={SHOP: [ConfigOutcome(1, 9, result, 0, **fields)]})
-    facts = replace(status.services[SHOP], has_page=has_page)
-    return replace(status, services={**status.services, SHOP: facts})
+    outcomes = {SHOP: [ConfigOutcome(1, 9, result, 0, **fields)]}
+    return reports(has_page=has_page, athens={"assignments": {SHOP: "applied"}, "outcomes": outcomes})
 
 
 def rejected():

@@ -3,8 +3,12 @@
 from msgspec.structs import replace
 
 from gitmesh.app.workspace.local_git import git_output
-from gitmesh.assess.status import MeshStatus, NodeStatus
+from gitmesh.assess.serving import Serving, serving_version
+from gitmesh.assess.status import APPLIED, STOPPED, MeshStatus, NodeStatus
 from gitmesh.core.model.condition import MAIN, Condition, Severity
+from gitmesh.core.model.confirmation import Confirmations, CopyConfirmation, CopyState
+from gitmesh.core.model.service_outcomes import ConfigResult
+from tests.formats import CURRENT_FORMAT
 
 SEQ, APPROVED = 7, 1_800_000_000
 ROUND_SECONDS = 20
@@ -28,8 +32,34 @@ def waiting(subject, reason, message="is waiting", **fields):
     return Condition(subject, reason, message, Severity.WAITING, APPROVED + 1, **fields)
 
 
-def status(*nodes, **fields):
-    return MeshStatus("hellas", SEQ, "", nodes, now=APPROVED + 9, approved=APPROVED, **fields)
+def status(*nodes, formats=CURRENT_FORMAT, **fields):
+    """Return a status. In the current format, a node without `confirmed` confirms what its report shows."""
+    mesh = MeshStatus(
+        "hellas", SEQ, "", nodes, now=APPROVED + 9, approved=APPROVED, formats=formats, **fields
+    )
+    if formats != CURRENT_FORMAT:
+        return mesh
+    nodes = [replace(each, confirmed=each.confirmed or _confirmations(mesh, each)) for each in nodes]
+    return replace(mesh, nodes=nodes)
+
+
+def _confirmations(mesh, node):
+    copies = {id_: _copy_confirmation(mesh, node, id_) for id_ in node.assignments}
+    edges = {mesh.lead_of(id_) for id_ in node.assignments if serving_version(node, id_) is Serving.CURRENT}
+    served = (each for each in mesh.uses if each.route and each.provider in edges)
+    return Confirmations(copies, {f"{each.consumer}.{each.requirement}": "" for each in served})
+
+
+def _copy_confirmation(mesh, node, id_):
+    state, outcomes = node.assignments[id_], node.outcomes.get(id_)
+    has_condition = any(each.subject == id_ for each in node.conditions)
+    is_running = state == APPLIED or (has_condition and serving_version(node, id_) is Serving.CURRENT)
+    if not is_running:
+        return CopyConfirmation("", CopyState.STOPPED if state == STOPPED else CopyState.TRIED)
+    if not (outcomes and id_ in mesh.services and mesh.services[id_].has_page):
+        return CopyConfirmation("", CopyState.RUNNING)
+    answer = CopyState.ANSWERED if outcomes[-1].result is ConfigResult.HEALTHY else CopyState.UNANSWERED
+    return CopyConfirmation("", answer, site_status=outcomes[-1].site_status)
 
 
 class ScriptedNodes:

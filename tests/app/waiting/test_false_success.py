@@ -52,8 +52,8 @@ MESH = {
     + "restore: {request: 2, point: 4f2a9c1e}\n",
 }
 LONG_AGO = APPROVED - 9000
-ATHENS = node("athens", **runs(SHOP, GITEA))
-HEALTHY = status(ATHENS)
+HEALTHY = status(node("athens", **runs(SHOP, GITEA)))
+(ATHENS,) = HEALTHY.nodes
 BEHIND = status(node("athens", waiting("athens", Reason.AWAITS_PULL), seq=SEQ - 1, **runs(SHOP, GITEA)))
 ROLLED_BACK = status(
     node("athens", failed(SHOP, Reason.ROLLED_BACK), **runs(GITEA), **runs(SHOP, state="rolled-back"))

@@ -44,6 +44,7 @@ from tests.app.waiting.shop_mesh import (
 )
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.small_mesh import commit, git, write_mesh
+from tests.formats import CURRENT_FORMAT
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
@@ -255,10 +256,10 @@ def test_a_sync_of_the_mesh_requests_every_site(team, site, nodes, code, exit_co
     ("formats", "site_statuses", "scheme", "exit_code"),
     [
         pytest.param("0.5.0", [None], "http", 0, id="never requested by its node"),
-        pytest.param("0.6.0", [None], "h2c", 0, id="not requestable by its node"),
-        pytest.param("0.6.0", [500, 500], "http", 0, id="has always answered 500"),
-        pytest.param("0.6.0", [500, None], "http", 1, id="has worked"),
-        pytest.param("0.6.0", [None, 503], "http", 1, id="was under maintenance"),
+        pytest.param(CURRENT_FORMAT, [None], "h2c", 0, id="not requestable by its node"),
+        pytest.param(CURRENT_FORMAT, [500, 500], "http", 0, id="has always answered 500"),
+        pytest.param(CURRENT_FORMAT, [500, None], "http", 1, id="has worked"),
+        pytest.param(CURRENT_FORMAT, [None, 503], "http", 1, id="was under maintenance"),
     ],
 )
 def test_a_500_fails_a_sync_only_if_the_page_is_known_to_have_worked(
@@ -270,7 +271,7 @@ def test_a_500_fails_a_sync_only_if_the_page_is_known_to_have_worked(
     commit(team.mesh)
     git(team.mesh, "push", "-q")
     outcomes = [ConfigOutcome(1, 1, ConfigResult.HEALTHY, 0, site_status=each) for each in site_statuses]
-    nodes.report(replace(reports(athens={"outcomes": {SHOP: outcomes}}), formats=formats))
+    nodes.report(reports(formats=formats, athens={"outcomes": {SHOP: outcomes}}))
     site.side_effect = lambda host, *_, **__: answer(500 if host == HOST else 200)
     done = gitmesh("sync", f"--repo={team.mesh}", "--format=json")
     result = json.loads(done.stdout)
