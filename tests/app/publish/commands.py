@@ -22,12 +22,12 @@ from gitmesh.assess.verdict import Outcome
 from gitmesh.cli.main import cli
 from gitmesh.cli.output.sync import SyncOutput
 from gitmesh.core.model.backup import Point
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.images.registry import RemoteImage
 from gitmesh.trust.keys import SigningKey
 from tests.forge.mock_forges import TOKEN, running_mock
 from tests.world import World, git
+from tests.years.released import RELEASES
 
 NOTES = f"""\
 module: notes
@@ -47,8 +47,9 @@ def build_mesh(folder):
     """Return a deployed mesh with `notes` on athens, an empty node sparta, and a teammate's clone."""
     world = World.begin(folder, int(time.time()))
     git(world.mesh, "rm", "-rq", "assignments/athens", "assignments/sparta", "assignments/delphi/caddy.yaml")
-    world.edit("mesh.yaml", ["gitmesh"], V0_4)
-    world.write("assignments/delphi/gitmesh-controller.yaml", "holds: [mesh-controller]\n")
+    world.write(
+        "assignments/delphi/gitmesh-controller.yaml", "holds: [mesh-controller]\ngrants: [host-job]\n"
+    )
     for name in ("notes", "wiki"):
         world.write(f"modules/{name}/module.yaml", NOTES.replace("notes", name))
     world.write("modules/shop/module.yaml", SHOP)
@@ -80,6 +81,15 @@ class Attempt:
     """Whether the commands that have it keep their `--yes`."""
     typed: str = ""
     output: str = ""
+
+    def prepare_for(self, name):
+        """Deploy the previous release if `name` is the upgrade, which would otherwise change nothing."""
+        if name == "upgrade":
+            self.world.edit("mesh.yaml", ["gitmesh"], RELEASES[-1])
+            self.world.commit_push()
+            assert not self.world.deploy().refusals
+            git(self.world.mesh, "fetch", "-q")
+            git(self.world.folder / "teammate", "pull", "-q")
 
     def gitmesh(self, line):
         self.patch("gitmesh.cli.output.sync.sync_with_progress", lambda *_, **__: SyncOutput("", {}, 0))

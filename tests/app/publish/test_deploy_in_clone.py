@@ -172,8 +172,6 @@ def test_verbose_shows_the_steps_before_the_question(world):
 @pytest.mark.parametrize("is_committed", [False, True])
 def test_setting_an_unpublished_value_again_ends_with_how_to_deploy_it(world, is_committed):
     world.edit("mesh.yaml", ["ask-to-deploy"], True)
-    world.edit("mesh.yaml", ["gitmesh"], "0.6.0")
-    world.edit("assignments/delphi/gitmesh-controller.yaml", ["grants"], ["host-job"])
     if is_committed:
         git(world.mesh, "commit", "-qam", "unpushed")
     _, said = typed(world, "set notes env.GREETING=welcome", patches=on_machine(world.folder))

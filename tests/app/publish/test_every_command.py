@@ -120,6 +120,7 @@ def cases():
 @pytest.mark.parametrize(("command", "condition"), list(cases()))
 @pytest.mark.system(except_for=["a_password-*", "*-add", "*-release"])
 def test_publishing(attempt, command, condition):
+    attempt.prepare_for(command.name)
     condition(attempt, command, git(attempt.world.mesh, "rev-parse", "HEAD"))
 
 
@@ -129,6 +130,7 @@ def test_publishing(attempt, command, condition):
 @pytest.mark.rule("I12")
 @pytest.mark.system(except_for=["add"])
 def test_unpushed_commits_are_recognised_by_content(attempt, command):
+    attempt.prepare_for(command.name)
     world, start = attempt.world, git(attempt.world.mesh, "rev-parse", "HEAD")
     run(attempt, command)
     git(world.bare, "update-ref", "refs/heads/main", start)

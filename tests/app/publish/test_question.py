@@ -6,7 +6,6 @@ from gitmesh.app.edits.save_edits import EDIT_REFUSED
 from gitmesh.app.publish.titles import describe_edits
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.output.given_options import ChangeOptions
-from gitmesh.core.model.format_versions import V0_6
 from tests.app.publish.commands import ASSIGNMENT
 from tests.cli.terminal import run_on_terminal
 from tests.world import git
@@ -22,9 +21,7 @@ SHOP = "assignments/athens/shop.yaml"
 def asked(attempt):
     """The operator has a terminal, and the mesh has opted in."""
     world = attempt.world
-    world.edit("mesh.yaml", ["gitmesh"], V0_6)
     world.edit("mesh.yaml", ["ask-to-deploy"], True)
-    world.edit("assignments/delphi/gitmesh-controller.yaml", ["grants"], ["host-job"])
     world.commit_push()
     git(world.mesh, "tag", "start")
     attempt.patch(ChangeOptions, "can_ask", IN_TERMINAL)

@@ -163,6 +163,7 @@ def test_an_option_that_cannot_be_honoured_is_refused_first(line, tmp_path, monk
 @pytest.mark.parametrize("name", ["backup_enable", "restore", "upgrade", "sync_commit"])
 @pytest.mark.system
 def test_an_operation_proposes_its_change_with_pr(attempt: Attempt, name):
+    attempt.prepare_for(name)
     main, attempt.options = git(attempt.world.bare, "rev-parse", "main"), "--pr"
     assert getattr(attempt, name)() == (75 if name == "upgrade" else 0), attempt.output
     assert git(attempt.world.bare, "rev-parse", "main") == main
