@@ -28,6 +28,7 @@ from gitmesh.core.model.rollout import LEAD_STAGE, ModuleRollout, Stage
 from gitmesh.core.model.rotation import Phase
 from gitmesh.report.status.mesh import render
 from tests.core.replicated import accepted, shop_mesh
+from tests.formats import CURRENT_FORMAT
 
 pytestmark = pytest.mark.rule("B26")
 NOW = 1_800_000_000
@@ -328,7 +329,7 @@ def test_a_lost_lead_stops_nothing_and_is_replaced_by_a_replica():
 
 
 def test_a_node_without_data_is_removed_by_one_command_even_without_backups():
-    record = replace(RECORD, formats="0.4.0")
+    record = replace(RECORD, formats=CURRENT_FORMAT)
     stateless, with_data = losses_of(["delphi", "thebes"], list(NODES), record, USES).values()
     assert move_steps(stateless) == ["gitmesh node remove delphi --to athens --lost"]
     assert with_data.kept and not with_data.is_restorable

@@ -57,6 +57,7 @@ from gitmesh.vault.backup import open_backup
 from gitmesh.vault.handed_secrets import open_handed
 from gitmesh.vault.sops import SopsReadError, recipients_of
 from gitmesh.vault.state import VaultState
+from tests.formats import CURRENT_RELEASE
 from tests.trust import world
 from tests.trust.test_bit_flips import DOCUMENTS
 
@@ -224,7 +225,8 @@ def test_row_25_any_yaml_is_parsed_or_refused_with_a_location(blob: bytes) -> No
     TEXT.map(lambda text: text.encode("utf-8")),
 )  # fmt: skip
 def test_row_25_any_file_of_a_mesh_is_loaded_or_refused(path: str, blob: bytes) -> None:
-    base = {"mesh.yaml": b"mesh: hellas\nid: 7f0c2b9e41d84a6fb3a1c05d9e2f6a10\norigin: /o\nmailbox: /o\n"}
+    settings = "mesh: hellas\nid: 7f0c2b9e41d84a6fb3a1c05d9e2f6a10\norigin: /o\nmailbox: /o\n"
+    base = {"mesh.yaml": f"{settings}gitmesh: '{CURRENT_RELEASE}'\n".encode()}
     load({**base, path: blob})
 
 

@@ -1,4 +1,4 @@
-"""In the 0.3.0 formats, a node's files grow and change only with the nodes that it serves."""
+"""A node's files grow and change only with the nodes that it serves."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ from gitmesh.trust.document_bytes import read_slice
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.parts import SLICE, join_document
 from tests.core.random_edits import GIT_KEY, Documents, edit_sequence, initial_mesh, node_file
+from tests.formats import CURRENT_RELEASE
 
 
 def mesh_of(nodes: int, *, wireguard: bool = False) -> Documents:
@@ -95,7 +96,7 @@ def test_a_new_node_only_adds_a_part_at_each_of_its_providers(wireguard: bool, s
     assert bool(unrelated.wireguard and "n11" in unrelated.wireguard.peers) == wireguard
 
 
-@pytest.mark.parametrize("release", ["0.2.0", "0.3.0"])
+@pytest.mark.parametrize("release", ["0.2.0", CURRENT_RELEASE])
 def test_approvers_see_a_changed_peer_once(release: str) -> None:
     documents = mesh_of(11, wireguard=True)
     documents["mesh.yaml"] = (
@@ -103,7 +104,7 @@ def test_approvers_see_a_changed_peer_once(release: str) -> None:
     )
     del documents["handed/backup-storage.yaml"], documents["assignments/n5/app.yaml"]["values"]["web.sign-in"]
     before = published(documents)
-    assert ("network.json" in before) == (release == "0.3.0")
+    assert ("network.json" in before) == (release == CURRENT_RELEASE)
     key = documents["nodes/n7.yaml"]["keys"]["wireguard"] = "C" * 42 + "A="
     (change,) = sensitive_changes(before, published(documents))
     assert key in repr(change)

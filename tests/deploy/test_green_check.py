@@ -12,11 +12,13 @@ from gitmesh.app.checks.plan import plan_checkout, plan_revisions
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.core.model import size_limits
+from gitmesh.core.resolve import unsafe_places
 from gitmesh.report.plans.plan import as_json
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.keys import AgeKey
 from tests.cli.commands.test_revocation_races import trust
 from tests.cli.mesh_setup import gitmesh
+from tests.deploy.test_directory_move import NOTES
 from tests.world import NODES, git
 
 pytestmark = pytest.mark.integration
@@ -140,7 +142,18 @@ def test_plan_includes_the_warnings_that_a_change_introduces(world, form):
     assert "secret-exposed" not in planned().stdout
 
 
-def test_warning_of_the_deployed_commit_is_not_new(world):
+def test_warning_of_the_deployed_commit_is_not_new(world, monkeypatch):
+    world.write("modules/notes/module.yaml", NOTES)
+    world.write("assignments/athens/notes.yaml", "place: {data: /home}\n")
+    world.commit_push()
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(unsafe_places, "unsafe_place_problem", lambda _: None)
+        assert not world.deploy(world.pass_time(1)).refusals
+    assert "place-bad" in [each.code for each in open_mesh(world.mesh).fetched().resolve()[0].warnings]
+    assert not plan_revisions(world.mesh, None, None, print).warnings
+
+
+def test_warning_of_an_older_format_is_new_until_it_is_deployed(world):
     world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
     world.write("modules/tool/module.yaml", "module: tool\njobs: {trim: {at: daily, host: [fstrim]}}\n")
     world.write("assignments/athens/tool.yaml", "")

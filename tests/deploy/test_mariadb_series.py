@@ -10,7 +10,7 @@ import pytest
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.refusal import Code
 from tests.cli.mesh_setup import gitmesh
-from tests.deploy.test_formats import deploy_with_release, run_shell, single_refusal
+from tests.deploy.test_formats import run_shell, single_refusal
 from tests.real import PROJECT
 from tests.world import World, git
 
@@ -31,11 +31,15 @@ def deploy_and_fetch(world: World) -> None:
 
 @pytest.mark.integration
 @pytest.mark.rule("G8")
-@pytest.mark.parametrize("release", ["", "gitmesh: '0.2.0'\n"], ids=["a module of 0.1.0", "today's"])
-def test_new_release_series_needs_confirmation(tmp_path: Path, release: str) -> None:
+@pytest.mark.parametrize("has_rule", [False, True], ids=["a module of 0.1.0", "today's"])
+def test_new_release_series_needs_confirmation(tmp_path: Path, has_rule: bool) -> None:
     module = (PROJECT / "mesh-repo-template" / MODULE).read_text()
-    module = module if release else re.sub(r" +upgrade: .*\n", "", module)
-    world = deploy_with_release(tmp_path, release, {MODULE: module, ASSIGNMENT: ""})
+    module = module if has_rule else re.sub(r" +upgrade: .*\n", "", module)
+    world = World.begin(tmp_path)
+    world.write(MODULE, module)
+    world.write(ASSIGNMENT, "")
+    world.commit_push()
+    deploy_and_fetch(world)
     push_image_tag(world, "11.8.99")
     assert not open_mesh(world.mesh).resolve()[1], "a patch release"
 

@@ -20,6 +20,7 @@ from tests.cli.mesh_setup import gitmesh
 from tests.deploy.fleet import add_module, create_fleet, running_processes
 from tests.deploy.operators import ADA, BOB, appoint_approvers, approve, deployed_approval, renew_root
 from tests.world import DAY, NODES, World, git
+from tests.years.released import RELEASES
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
@@ -234,7 +235,7 @@ def test_plan_names_changes_that_bypass_the_stages(world):
     (world.mesh / "assignments/athens/web.yaml").unlink()
     assert not_staged() == {}
     (world.mesh / "assignments/sparta/web.yaml").unlink()
-    world.edit("mesh.yaml", ["gitmesh"], "0.3.1")
+    world.edit("mesh.yaml", ["gitmesh"], RELEASES[-1])
     world.edit("mesh.yaml", ["mailbox"], f"{world.origin}2")
     settings = {f"mesh@{node}": "node-settings" for node in NODES}
     assert not_staged() == {"web@athens": "removed", "web@sparta": "removed", **settings}

@@ -30,6 +30,7 @@ from gitmesh.host.data.drivers.base import TransferError
 from gitmesh.host.node.home import HOME, BusyError
 from gitmesh.trust.documents import NodeState, RunState
 from gitmesh.trust.secret import Secret
+from tests.formats import CURRENT_RELEASE
 
 SHOP, NODE = "shop@athens", Route("root@athens.invalid")
 REQUEST = ExtractRequest(SHOP, "data/note", "abcd", is_listing=False, skip=2)
@@ -226,7 +227,7 @@ def test_a_dump_replaces_only_a_database_that_is_named_unambiguously(name, index
 @pytest.mark.parametrize("error", [BusyError("busy"), TransferError("damaged")])
 @pytest.mark.parametrize(
     ("release", "asked", "is_trusted"),
-    [("0.5.0", False, False), ("0.5.0", True, True), ("0.3.0", False, True)],
+    [(CURRENT_RELEASE, False, False), (CURRENT_RELEASE, True, True), ("0.3.0", False, True)],
 )
 def test_a_failed_load_is_an_error_and_a_superuser_needs_consent(
     tmp_path, monkeypatch, error, release, asked, is_trusted

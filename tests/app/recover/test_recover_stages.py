@@ -169,7 +169,10 @@ def test_other_services_are_restored_if_one_cannot_be(
         yield Point(generation=1, time=1, id="12345678")
 
     monkeypatch.setattr(BackupReader, "points", points)
-    add_wiki(mesh, "0.4.0", "stopped: true\n" if cause == "old-format" else "{}\n")
+    if cause == "old-format":
+        add_wiki(mesh, "0.4.0", "stopped: true\n")
+    else:
+        add_wiki(mesh, __version__, "{}\n")
     lose_node(mesh, "origin")
     _, plan = find_unfinished(options_for(mesh))
     assert [each.id for each in plan.services if each.refused] == ["wiki@delphi"]

@@ -23,6 +23,7 @@ from gitmesh.app.remove_node.plan import DataLoss
 from gitmesh.app.roles.seats import CONTROLLER, GIT, VAULT
 from gitmesh.core.model.backup import BackupReport, BackupStatus, Point
 from gitmesh.trust.documents import RunState
+from tests.formats import CURRENT_FORMAT
 from tests.stubs import stub
 
 OLD, NEW, SHOP = "athens", "sparta", "shop@athens"
@@ -87,9 +88,9 @@ def test_an_unsigned_trust_root_goes_only_into_a_pull_request(monkeypatch, is_un
 @pytest.mark.parametrize(
     ("state", "is_lost", "refusals", "formats"),
     [
-        (node("revoked"), False, [], "0.5.0"),
-        (node(retired=True), True, [], "0.5.0"),
-        (node(), False, [Mock()], "0.5.0"),
+        (node("revoked"), False, [], CURRENT_FORMAT),
+        (node(retired=True), True, [], CURRENT_FORMAT),
+        (node(), False, [Mock()], CURRENT_FORMAT),
         (node(), True, [], "0.3.0"),
     ],
 )

@@ -16,6 +16,7 @@ from gitmesh.core.plan.availability import Availability
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.report.plans.summaries import describe_summary, summarise_plan
 from tests.core.replicated import SHOP, accepted, generated_shop, shop_file
+from tests.formats import CURRENT_RELEASE
 from tests.world import World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G14")]
@@ -54,7 +55,7 @@ def test_only_the_password_of_a_private_server_is_internal(edit, is_internal):
     assert internal_secrets(accepted(generated_shop("sparta", edit=edit))) == {*[QUEUE_KEY] * is_internal}
 
 
-@pytest.mark.parametrize(("release", "state"), [("0.5.0", Availability.INTERRUPTED), ("0.6.0", None)])
+@pytest.mark.parametrize(("release", "state"), [("0.5.0", Availability.INTERRUPTED), (CURRENT_RELEASE, None)])
 def test_older_formats_restart_the_new_lead_and_say_so(release, state):
     """Their fingerprints name the secrets after the lead, so Redis seems to have a new password."""
     promoted = generated_shop(release=release) | {"assignments/sparta/shop.yaml": shop_file()}
@@ -68,7 +69,6 @@ def test_older_formats_restart_the_new_lead_and_say_so(release, state):
 def world(tmp_path_factory):
     world = World.begin(tmp_path_factory.mktemp("lead"))
     git(world.mesh, "rm", "-rq", "assignments/athens")
-    world.edit("mesh.yaml", ["gitmesh"], "0.6.0")
     files = generated_shop("sparta", "delphi", **{"lead-only": ["worker-2"]})
     for path in (MODULE, SHOP):
         world.write(path, files[path])

@@ -142,8 +142,8 @@ def test_lost_edge_moves_with_its_seat(world):
 
 
 def test_refused_service_stays_and_the_others_move(world):
-    world.edit("mesh.yaml", ["gitmesh"], "0.4.0")  # which cannot restore a stopped service
-    world.edit("assignments/athens/gitea.yaml", ["stopped"], True)
+    world.edit("assignments/sparta/postgres.yaml", ["place", "sql"], 5432)
+    world.edit("assignments/athens/gitea.yaml", ["place", "http"], 5432)
     world.write("modules/wiki/module.yaml", MODULE.replace("notes", "wiki"))
     world.write("assignments/athens/wiki.yaml", "{}\n")
     deploy(world)

@@ -366,6 +366,7 @@ def test_mesh_that_is_not_upgraded_gets_files_that_its_controller_can_read(tmp_p
 
 def test_conflict_blocks_the_mesh_until_it_is_resolved(tmp_path):
     world, path = unpack("0.2.0", tmp_path / "released"), "contracts/smtp.yaml"
+    upgrade(world)
     world.edit(path, ["about"], "Our mail.")
     result = update(world, "smtp", "--yes", code=3)
     assert result["conflicts"] == [path] and [each["code"] for each in result["refusals"]] == [

@@ -386,8 +386,6 @@ def test_hosted_server_on_the_node_is_used_only_if_chosen(mesh, registry, tmp_pa
     registry.push("example/storefront:1.4", **WEB)
     (password := tmp_path / "password").write_text("of the administrator")
     values = ("--set=host=db.example.org", "--set=login=admin", f"--secret=password={password}")
-    mesh.edit("mesh.yaml", ["gitmesh"], "0.6.0")
-    mesh.commit_push()
     add(mesh, "postgres-external", *values, *ON_ATHENS)
     options = (SHOP, "--with=postgres", "--health=none", "--node=athens")
 

@@ -12,6 +12,7 @@ from gitmesh.cli.commands import node
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.refusal import Code
 from tests.cli.mesh_setup import gitmesh
+from tests.formats import CURRENT_RELEASE
 from tests.template import bundled_module
 from tests.world import git
 
@@ -82,7 +83,7 @@ def test_only_a_second_node_becomes_the_watcher(world, monkeypatch, is_second, e
     assert placement(open_mesh(world.mesh, "origin/main")) == expected
 
 
-@pytest.mark.parametrize(("release", "jobs"), [("0.5.0", []), ("0.6.0", ["watch"])])
+@pytest.mark.parametrize(("release", "jobs"), [("0.5.0", []), (CURRENT_RELEASE, ["watch"])])
 def test_replica_gets_the_job_only_in_the_new_format(world, release, jobs):
     world.edit("mesh.yaml", ["gitmesh"], release)
     checkout = with_alerts(world, "replicas: [delphi]\n")

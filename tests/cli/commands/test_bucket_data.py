@@ -15,7 +15,6 @@ from minio.commonconfig import Tags
 from gitmesh.app.edits.lost_data import plan_lost_services
 from gitmesh.app.edits.restore_request import saved_data
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.catalogue.bundled import without_newer_keys
 from gitmesh.core.data.orphans import describe_orphan
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.record import Orphan
@@ -43,7 +42,7 @@ from tests.world import World, git
 
 BUCKET, ASSIGNMENT = "notes-athens", "assignments/athens/notes.yaml"
 FILES = {
-    **{path: blob.decode() for path, blob in without_newer_keys(bundled_module("seaweedfs")).items()},
+    **{path: blob.decode() for path, blob in bundled_module("seaweedfs").items()},
     "contracts/bucket.yaml": (TEMPLATE / "contracts/bucket.yaml").read_text(),
     "assignments/athens/seaweedfs.yaml": "{}\n",
     "modules/notes/module.yaml": MODULE.replace(

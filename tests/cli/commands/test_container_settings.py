@@ -196,7 +196,12 @@ def test_secret_variable_reaches_the_node_literally(world):
 @pytest.mark.integration
 @pytest.mark.parametrize(
     ("release", "value"),
-    [("0.3.0", "ab$cd"), ("0.4.0", "two\nlines"), pytest.param("0.4.0", "a" * 65532, id="long")],
+    [
+        ("0.3.0", "ab$cd"),
+        ("0.4.0", "two\nlines"),
+        (__version__, "two\nlines\a"),
+        pytest.param(__version__, "a" * 65532, id="long"),
+    ],
 )
 def test_secret_that_a_node_could_not_pass_is_offered_a_file(world, release, value):
     world.edit("mesh.yaml", ["gitmesh"], release)

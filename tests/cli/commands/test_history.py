@@ -349,7 +349,6 @@ def test_status_of_a_site_leads_to_its_requests(world, is_logged):
     write_version(world, 1)
     deploy(world)
     if is_logged:
-        world.edit("mesh.yaml", ["gitmesh"], "0.6.0")
         world.edit("mesh.yaml", ["request-log"], True)
     for names, has_pointer in ((["gitea"], is_logged), (["web"], False), (["athens"], False), ([], False)):
         text = gitmesh("status", *names, "--repo", world.mesh).stdout

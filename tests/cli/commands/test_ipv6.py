@@ -10,10 +10,11 @@ import pytest
 from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.nodes.remote_enrol import with_network_settings
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.core.model.format_versions import V0_3, V0_4
+from gitmesh.core.model.format_versions import V0_3
 from gitmesh.core.model.refusal import Code
 from gitmesh.host.node.firewall import SAVED_RULES, Traffic
 from tests.cli.commands.test_start import HOST, Laptop, laptop
+from tests.formats import CURRENT_RELEASE
 
 __all__ = ["laptop"]
 pytestmark = pytest.mark.integration
@@ -36,13 +37,13 @@ def mesh_with(laptop: Laptop, release: str, node_lines: str) -> Checkout:
 @pytest.mark.parametrize(
     ("release", "lines", "has_ipv6", "setting"),
     [
-        pytest.param(V0_4, "", True, True, id="new node"),
-        pytest.param(V0_4, "", False, None, id="new node without IPv6"),
+        pytest.param(CURRENT_RELEASE, "", True, True, id="new node"),
+        pytest.param(CURRENT_RELEASE, "", False, None, id="new node without IPv6"),
         pytest.param(V0_3, "", True, None, id="old format"),
-        pytest.param(V0_4, "ipv6: false\n", True, False, id="declined"),
-        pytest.param(V0_4, KEYS, True, None, id="replacement opens nothing"),
-        pytest.param(V0_4, f"{KEYS}ipv6: true\n", True, True, id="replacement with IPv6"),
-        pytest.param(V0_4, f"{KEYS}ipv6: true\n", False, False, id="replacement without IPv6"),
+        pytest.param(CURRENT_RELEASE, "ipv6: false\n", True, False, id="declined"),
+        pytest.param(CURRENT_RELEASE, KEYS, True, None, id="replacement opens nothing"),
+        pytest.param(CURRENT_RELEASE, f"{KEYS}ipv6: true\n", True, True, id="replacement with IPv6"),
+        pytest.param(CURRENT_RELEASE, f"{KEYS}ipv6: true\n", False, False, id="replacement without IPv6"),
     ],
 )
 def test_enrolment_follows_the_machine(
@@ -54,7 +55,7 @@ def test_enrolment_follows_the_machine(
     assert file.check(checkout).mesh.nodes["delphi"].ipv6 is setting
 
 
-@pytest.mark.parametrize(("release", "codes"), [(V0_3, [Code.RELEASE_NEEDED]), (V0_4, [])])
+@pytest.mark.parametrize(("release", "codes"), [(V0_3, [Code.RELEASE_NEEDED]), (CURRENT_RELEASE, [])])
 def test_ipv6_needs_its_format(laptop: Laptop, release: str, codes: list[Code]) -> None:
     _, refusals = mesh_with(laptop, release, "ipv6: true\n").resolve()
     assert [each.code for each in refusals] == codes
@@ -87,7 +88,7 @@ def test_start_compares_aaaa_records(
     ],
 )
 def test_hidden_machine_needs_an_aaaa_record(laptop: Laptop, public: str, facts: str) -> None:
-    checkout = mesh_with(laptop, V0_4, f"public: {public}\n")
+    checkout = mesh_with(laptop, CURRENT_RELEASE, f"public: {public}\n")
     (laptop.ssh / "says").write_text(f"ipv6 {ADDRESS}\n{facts}\n")
     file = NodeFile("delphi", checkout.files[NODE])
     assert with_network_settings(checkout, file, HOST) == file
@@ -98,8 +99,8 @@ def test_hidden_machine_needs_an_aaaa_record(laptop: Laptop, public: str, facts:
 @pytest.mark.parametrize(
     ("release", "lines", "recorded"),
     [
-        (V0_4, "", (ADDRESS,)),
-        (V0_4, f"{KEYS}interface-addresses: ['{OTHER}']\n", (ADDRESS,)),
+        (CURRENT_RELEASE, "", (ADDRESS,)),
+        (CURRENT_RELEASE, f"{KEYS}interface-addresses: ['{OTHER}']\n", (ADDRESS,)),
         (V0_3, "", None),
     ],
 )
@@ -118,7 +119,7 @@ def test_start_and_node_add_print_the_fix_for_a_final_reject(
     facts = {"ipv4-rule": "-A FORWARD -j REJECT", "saved-rules": "there"}
     done = laptop.start("--dry-run", **facts)
     assert done.exit_code == 0 and Traffic.INBOUND.value in done.output and str(SAVED_RULES) in done.output
-    checkout = mesh_with(laptop, V0_4, "")
+    checkout = mesh_with(laptop, CURRENT_RELEASE, "")
     (laptop.ssh / "says").write_text("ipv4-rule -A FORWARD -j REJECT\n")
     with_network_settings(checkout, NodeFile("delphi", checkout.files[NODE]), HOST)
     assert Traffic.INBOUND.value in caplog.text

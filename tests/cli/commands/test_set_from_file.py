@@ -18,6 +18,7 @@ from gitmesh.host.node.state import StateStore
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import file_contents, gitmesh
 from tests.cli.small_mesh import write_mesh
+from tests.formats import CURRENT_RELEASE
 
 APP = """\
 module: app
@@ -318,7 +319,7 @@ def test_several_lines_reach_their_own_variable_after_an_upgrade(world, monkeypa
     many = {"secret": "gitea-athens-old-file", "lines": "many"}
     edit = set_values(open_mesh(world.mesh), "gitea@athens", {"env.NEW": many})
     assert [each.code for each in edit.checkout.with_files(edit.changes).resolve()[1]] == ["value-type"]
-    world.edit("mesh.yaml", ["gitmesh"], "0.6.0")
+    world.edit("mesh.yaml", ["gitmesh"], CURRENT_RELEASE)
     assert not deploy()
 
     assert load(world.mesh, "gitea", f'OLD="{KEY}"\nNEW="{KEY}"\nBELL="a\\nb\\a"\n').exit_code == 0

@@ -19,6 +19,7 @@ from gitmesh.assets import asset
 from gitmesh.cli.main import cli
 from tests.cli.mesh_setup import gitmesh
 from tests.deploy.fleet import ProcessRuntime, running_processes
+from tests.formats import CURRENT_RELEASE
 from tests.real import PROJECT
 from tests.world import World, git
 
@@ -185,7 +186,7 @@ def test_clone_has_the_new_record_afterwards(mesh: World) -> None:
     assert git(mesh.mesh, "rev-parse", "origin/deploy") == git(mesh.bare, "rev-parse", "deploy")
 
 
-@pytest.mark.parametrize("release", ["0.3.0", "0.4.0"])
+@pytest.mark.parametrize("release", ["0.3.0", CURRENT_RELEASE])
 @pytest.mark.system
 def test_edited_tag_is_reported_until_the_digest_changes(mesh: World, release: str) -> None:
     def warns(*command: str) -> bool:

@@ -14,6 +14,7 @@ from gitmesh.host.runtimes.container_exec import enter_container
 from gitmesh.host.runtimes.files import FilesRuntime
 from gitmesh.trust.secret import Secret
 from tests.cli.mesh_setup import gitmesh
+from tests.formats import CURRENT_RELEASE
 from tests.host.containers import Podman
 from tests.host.fake_store import Store, store
 from tests.host.settled_mesh import GITEA, UMAMI
@@ -179,8 +180,8 @@ def test_restored_server_removes_logins_of_former_consumers(store: Store, tmp_pa
 
 
 @pytest.mark.rule("D5")
-@pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
-@pytest.mark.system(except_for=["0.1.0"])
+@pytest.mark.parametrize("release", ["0.1.0", CURRENT_RELEASE])
+@pytest.mark.system(except_for=[CURRENT_RELEASE])
 def test_purged_database_that_reappears_is_reported(store: Store, tmp_path: Path, release: str) -> None:
     """The 0.1.0 formats do not list purged consumers, so the login is reported but not removed."""
     world = World.begin(tmp_path)

@@ -136,11 +136,12 @@ def test_an_answer_that_nobody_reads_is_not_validated(tmp_path):
 
 
 @pytest.mark.parametrize("answer", ['"u\\u0308"', '"\\ud800"', "1.5", "NaN", str(2**53), "[" * 63 + "]" * 63])
-def test_an_answer_that_cannot_be_signed_fails_only_its_provider(tmp_path, answer):
+@pytest.mark.parametrize("formats", ["0.4.0", CURRENT_FORMAT])
+def test_an_answer_that_cannot_be_signed_fails_only_its_provider(tmp_path, formats, answer):
     node = DeskNode(tmp_path)
-    failed, published = node.pull(declare("0.4.0"), f"""printf %s '{answer}' > "$2/answer/id.json" """)
+    failed, published = node.pull(declare(formats), f"""printf %s '{answer}' > "$2/answer/id.json" """)
     assert [subject for subject, _ in failed] == [DESK] and published is None
-    assert node.pull(declare("0.4.0", fixed=True), REUSE) == ([], {"id": VALID})
+    assert node.pull(declare(formats, fixed=True), REUSE) == ([], {"id": VALID})
 
 
 def narrowed_node(folder):

@@ -30,6 +30,7 @@ from gitmesh.report.web.pages import SiteRenderer
 from gitmesh.trust.secret import Secret
 from tests.cli.mesh_setup import gitmesh
 from tests.core.model.recorded_crashes import recorded
+from tests.formats import CURRENT_RELEASE
 from tests.host.runtimes.journal_entries import journal_of
 from tests.report.web.conftest import snapshot_of
 from tests.world import World
@@ -102,7 +103,7 @@ def reported_rollback(world):
 @pytest.mark.in_process_git
 def test_only_the_status_of_a_service_shows_its_excerpt(world, tmp_path, monkeypatch):
     monkeypatch.delenv("CI", raising=False)
-    pulled = roll_back(world, "0.6.0", **{"error-excerpts": True})
+    pulled = roll_back(world, CURRENT_RELEASE, **{"error-excerpts": True})
     report = last_report(world)
     assert PERSONAL in str(report) and CrashingRuntime.secret not in str(report)
 
@@ -156,7 +157,6 @@ def test_a_scheduled_job_is_quoted_once_the_setting_is_on_which_restarts_nothing
     monkeypatch.setattr(last_run, "_read_journal", lambda _: entries)
     monkeypatch.setattr(CrashingRuntime, "failed_jobs", lambda _, each: dict.fromkeys(each.jobs, "exited"))
     monkeypatch.setattr(CrashingRuntime, "job_output", lambda *_: last_run.job_output(unit))
-    world.edit("mesh.yaml", ["gitmesh"], "0.6.0")
     world.write("modules/web/module.yaml", WEB % ("a" * 64, "good") + NIGHTLY)
     release(world)
     assert "KeyError" in str(last_report(world)) and PERSONAL not in str(last_report(world))
@@ -175,7 +175,7 @@ def test_a_scheduled_job_is_quoted_once_the_setting_is_on_which_restarts_nothing
 def test_a_secret_of_the_previous_deployment_is_masked(world, monkeypatch):
     monkeypatch.setattr("gitmesh.host.fill.redact._mask_likely_secrets", str)  # as for a plain word
     monkeypatch.setattr("gitmesh.credentials.masking.mask_credentials", lambda text, **_: text)
-    roll_back(world, "0.6.0")
+    roll_back(world, CURRENT_RELEASE)
     output = health_from_journal(journal_of([f"refused {CrashingRuntime.secret}"]), "hellas.web.web.service")
     healthy = Health(HealthState.HEALTHY)
     monkeypatch.setattr(CrashingRuntime, "health", lambda _, __, name: output if name == "web" else healthy)

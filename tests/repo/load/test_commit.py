@@ -11,11 +11,13 @@ from gitmesh.core.model.mesh import Keys, Mesh
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.load.mesh_file import SHIPPED_SEATS
+from tests.formats import CURRENT_RELEASE
 
 IMAGE = "docker.io/library/app:1@sha256:abc"
 
 BASE = {
-    "mesh.yaml": "mesh: hellas\nid: 7f0c2b9e\ndomain: example.org\ntimezone: Europe/Berlin\n",
+    "mesh.yaml": "mesh: hellas\nid: 7f0c2b9e\ndomain: example.org\ntimezone: Europe/Berlin\n"
+    f"gitmesh: '{CURRENT_RELEASE}'\n",
     "nodes/athens.yaml": "address: 10.7.0.11\nlabels: [linux, big]\n",
     "nodes/sparta.yaml": "address: 10.7.0.12\nlabels: [linux]\n",
     "contracts/database.yaml": """
@@ -173,7 +175,7 @@ def test_name_must_match_file_path(path: str, text: str, keys: tuple[str, ...]) 
 
 
 def test_duplicate_definition_is_refused() -> None:
-    text = BASE["contracts/route.yaml"]
+    text = BASE["contracts/route.yaml"].replace("contract: route\n", "contract: route\ntls: true\n")
     mesh, refusals = _load(catalogue__shop__contracts__route=text)
     assert [each.code for each in refusals] == [Code.DEFINED_TWICE, Code.CATALOGUE_UNPINNED]
     assert "contracts/route" in mesh.broken
