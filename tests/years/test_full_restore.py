@@ -295,7 +295,7 @@ def test_deploy_older_than_node_reports_is_not_renewed(lived: Year) -> None:
     stood = lived.world.deployed()
     for node in lived.house.nodes:
         lived.house.pull(node)
-    with pytest.raises(StuckError, match=r"(?s)accepted deploy.*restore-git-host\.md.*deploy --restored"):
+    with pytest.raises(StuckError, match=r"(?s)accepted deploy.*restore-git-host.*deploy --restored"):
         lived.house.live(1)
     assert lived.world.deployed() == stood
     push(lived)

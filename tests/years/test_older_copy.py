@@ -17,7 +17,12 @@ from gitmesh.host.pull.glance import glance
 from gitmesh.host.runtimes import start_guard
 from tests.soak import cases, keys_of
 from tests.world import DAY, git
-from tests.years.test_premature_confirmation import deploy_and_pull, run_and_deploy, status_message
+from tests.years.test_premature_confirmation import (
+    deploy_and_pull,
+    run_and_deploy,
+    status_message,
+    upgrade_image,
+)
 from tests.years.year import Year, copy, with_manual_moves
 
 pytestmark = [pytest.mark.soak, pytest.mark.real, pytest.mark.rule("G8"), with_manual_moves]
@@ -105,7 +110,7 @@ def test_service_under_an_old_node_name_has_secrets_after_boot(lived: Year) -> N
     house, module = lived.house, lived.world.mesh / "modules/notes/module.yaml"
     module.write_text(module.read_text().replace("    env:", "    upgrade: {major: manual}\n    env:"))
     deploy_and_pull(lived, "by hand")
-    module.write_text(module.read_text().replace("app:1.1", "app:2.0"))
+    upgrade_image(lived, "notes", "2.0")
     run_and_deploy(lived, "place notes@athens files /srv/notes-2", "athens")
     house.run("node", "rename", "athens", "argos")
     house.publish("another name")
@@ -119,8 +124,8 @@ def test_service_under_an_old_node_name_has_secrets_after_boot(lived: Year) -> N
 
 
 def test_retried_upgrade_rejects_data_of_the_first_attempt(lived: Year) -> None:
-    house, module = lived.house, lived.world.mesh / "modules/postgres/module.yaml"
-    module.write_text(module.read_text().replace("postgres:18.", "postgres:19."))
+    house = lived.house
+    upgrade_image(lived, "postgres", "19.1")
     house.run("place", "postgres@delphi", "data", "/var/lib/mesh/postgres/data-19")
     run_and_deploy(lived, "place postgres@sparta data /var/lib/mesh/postgres/data-19", *house.nodes)
     old, new = (node_path(lived, "sparta", f"/var/lib/mesh/postgres/{each}") for each in ("data", "data-19"))

@@ -36,6 +36,12 @@ def deploy_and_pull(lived: Year, why: str, *pulling: str) -> None:
     lived.house.fetch()
 
 
+def upgrade_image(lived: Year, module: str, tag: str) -> None:
+    """Change the tag and the digest of a module's image. A new tag alone would be refused."""
+    file = lived.world.mesh / f"modules/{module}/module.yaml"
+    file.write_text(re.sub(r":[\d.]+@sha256:\w+", f":{tag}@sha256:{'1' * 64}", file.read_text()))
+
+
 def notes_is_running(lived: Year) -> bool:
     return (lived.world.root("athens") / "var/lib/gitmesh/files/notes@athens/app.json").exists()
 
@@ -196,8 +202,8 @@ def test_next_move_names_the_source_of_an_unconfirmed_move(lived: Year) -> None:
 
 
 def test_reverted_upgrade_reports_that_the_data_is_in_place(lived: Year) -> None:
-    house, module = lived.house, lived.world.mesh / "modules/postgres/module.yaml"
-    module.write_text(module.read_text().replace("postgres:18.", "postgres:19."))
+    house = lived.house
+    upgrade_image(lived, "postgres", "19.1")
     house.run("place", "postgres@delphi", "data", "/var/lib/mesh/postgres/data-19")
     run_and_deploy(lived, "place postgres@sparta data /var/lib/mesh/postgres/data-19", *house.nodes)
     run_and_deploy(lived, "assign postgres sparta --moved data", *house.nodes)
