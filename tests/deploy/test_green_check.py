@@ -18,7 +18,6 @@ from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.keys import AgeKey
 from tests.cli.commands.test_revocation_races import trust
 from tests.cli.mesh_setup import gitmesh
-from tests.deploy.test_directory_move import NOTES
 from tests.world import NODES, git
 
 pytestmark = pytest.mark.integration
@@ -143,8 +142,7 @@ def test_plan_includes_the_warnings_that_a_change_introduces(world, form):
 
 
 def test_warning_of_the_deployed_commit_is_not_new(world, monkeypatch):
-    world.write("modules/notes/module.yaml", NOTES)
-    world.write("assignments/athens/notes.yaml", "place: {data: /home}\n")
+    world.write("assignments/athens/redis.yaml", "place: {data: /home}\n")
     world.commit_push()
     with monkeypatch.context() as earlier_release:
         earlier_release.setattr(unsafe_places, "unsafe_place_problem", lambda _: None)

@@ -10,7 +10,6 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.shipped import shipped_files
 from gitmesh.catalogue.bundled import origin_of
 from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4
-from tests.cli.commands.test_add_bundled import upgrade
 from tests.cli.mesh_setup import gitmesh
 from tests.years.released import unpack
 
@@ -67,7 +66,9 @@ def test_status_and_catalogue_update_name_an_override_that_hides_a_newer_image(w
 
 def test_update_is_summarised_unless_verbose(tmp_path):
     world = unpack(V0_4, tmp_path)
-    upgrade(world)
+    world.edit("mesh.yaml", ["gitmesh"], __version__)
+    world.commit_push()
+    assert not world.deploy().refusals
     short, full = (
         gitmesh("catalogue", "update", "route", *options, "--repo", world.mesh).stdout
         for options in ([], ["--verbose"])

@@ -9,19 +9,19 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.core.data.command_guard import GUARDED
+from gitmesh.core.data.marker import Marker
 from gitmesh.core.model.declaration import DirectorySpec, MountSpec
 from gitmesh.core.model.record import DataOrigin
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.node.markers import MARKER, marker_blob
 from gitmesh.host.node.state import StateStore
-from tests.host.apply.test_directory_checks import MINE
 from tests.host.fake_node import FILES, PASSWORD_FILE, SECRETS, Node, record_operations
 from tests.host.sample_declaration import ADMIN, DECLARATION, VALUES, with_assignment, with_container
 
 
 def mark(node: Node, location: str) -> None:
     """Write the marker that a pull gives a directory with data."""
-    (node.path / location / MARKER).write_bytes(marker_blob(MINE))
+    (node.path / location / MARKER).write_bytes(marker_blob(Marker(DECLARATION.mesh, "app_athens", "data")))
 
 
 @pytest.mark.rule("E5")
