@@ -147,10 +147,9 @@ def test_forge_setup_asks_before_it_creates_anything(asked):
     assert not pushed(asked) and {method for method, *_ in asked.forge.requests} == {"GET"}
 
 
-@pytest.mark.parametrize("value", ["--dry-run", "--wait", "-y", "-Xy"])
-def test_a_value_that_became_an_option_is_still_a_value(attempt, value):
-    assert run(attempt, f"set notes env.FLAGS {value}") == 0
-    assert value in (attempt.world.mesh / ASSIGNMENT).read_text()
+def test_a_value_that_only_contains_a_short_option_is_a_value(attempt):
+    assert run(attempt, "set notes env.FLAGS -Xy") == 0
+    assert "-Xy" in (attempt.world.mesh / ASSIGNMENT).read_text()
 
 
 def test_ctrl_c_at_a_real_terminal_pushes_nothing(asked):

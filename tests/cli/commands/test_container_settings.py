@@ -212,15 +212,14 @@ def test_secret_that_a_node_could_not_pass_is_offered_a_file(world, release, val
 
 
 @pytest.mark.integration
-def test_secret_is_accepted_once_the_new_release_is_deployed(world):
+def test_secret_is_accepted_once_the_mesh_names_this_release(world):
     world.edit("mesh.yaml", ["gitmesh"], "0.3.0")
     world.commit_push()
     world.deploy()
     git(world.mesh, "fetch", "-q")
+    assert set_secret(world, "env.KEY", "ab$cd").exit_code == 3
     world.edit("mesh.yaml", ["gitmesh"], __version__)
     world.commit_push()
-    assert set_secret(world, "env.KEY", "ab$cd").exit_code == 3
-    world.deploy()
     assert set_secret(world, "env.KEY", "ab$cd").exit_code == 0
 
 
