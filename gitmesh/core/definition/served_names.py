@@ -25,15 +25,16 @@ def unread_name_warnings(module: Module, contracts: Mapping[str, Contract]) -> I
 
 def _unread_names(module: Module, provision: Provision, contract: Contract) -> Iterator[Refusal]:
     provisioner = provision.provisioner
-    if provisioner is None or provisioner.adapter != "exec":
+    names = {field: text for field, text in provision.serves.items() if _is_derived_name(text)}
+    if provisioner is None or provisioner.adapter != "exec" or not names:
         return
     container = module.containers.get(provisioner.options.get("in", ""))
     files = _file_texts(module, container) if container else {}
     mentioned = mentioned_inputs(provisioner.options.get("command", ()), files)
     inputs = provisioner_fields(contract, provision).items()
     read = [provision.serves[field] for name, field in inputs if f"serves/{name}".startswith(mentioned)]
-    for field, text in provision.serves.items():
-        if _is_derived_name(text) and text not in read:
+    for field, text in names.items():
+        if text not in read:
             yield module_refusal(
                 module,
                 Code.PROVIDES_MISMATCH,
