@@ -61,7 +61,7 @@ def test_a_storage_password_is_never_expanded_or_cut(tmp_path, password, quote):
 
 
 def test_files_of_credentials_are_refused_at_their_line(tmp_path):
-    (file := tmp_path / "login").write_bytes(b"A=1\nB=GMCANARY\xe9\n")
+    (file := tmp_path / "login").write_bytes(b"A=1\nB=tulip\xe9\n")
     for read in (
         lambda: read_credential("rest:https://a.test/", file, None),
         lambda: read_dns_account("example.org", "cloudflare", file),
@@ -71,4 +71,4 @@ def test_files_of_credentials_are_refused_at_their_line(tmp_path):
             read()
         message = raised.value.message
         assert str(file) in message and re.search(r"(:|line )2\b", message) and "UTF-16" in message
-        assert "GMCANARY" not in message
+        assert "tulip" not in message

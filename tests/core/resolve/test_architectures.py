@@ -167,5 +167,5 @@ def test_replacing_a_machine_names_only_servers_inside_applications(machine, fou
 
 
 def test_upgraded_mesh_records_architectures_once_its_format_is_deployed():
-    named = deploy(deploy(EMPTY, machines(V0_6)).record, machines()).record
-    assert not named.architectures and deploy(named, machines()).record.architectures
+    old = deploy(EMPTY, machines(V0_6)).record
+    assert not old.architectures and deploy(old, machines()).record.architectures

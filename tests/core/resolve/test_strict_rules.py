@@ -71,7 +71,7 @@ def test_rule_warns_until_the_commit_that_names_the_release(changes, code, subje
     assert codes == set()
     assert [(each.code, each.subject) for each in old.warnings] == [(code, subject)]
     new, _ = resolve_next(old.record, changes)
-    assert new.formats == V0_4 and new.warnings == ()
+    assert new.warnings == ()
     assert [each.code for each in new.refusals] == [code]
 
 

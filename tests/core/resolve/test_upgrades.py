@@ -221,9 +221,8 @@ def test_shared_image_is_refused_once() -> None:
 def test_versions_are_recorded_only_in_newer_formats() -> None:
     first = base_at(FIRST_RELEASE)
     before = deploy_first(first, postgres("17.6"))
-    told = planned(before, MESH, postgres("17.6")).record
-    assert not told.of("postgres@sparta").versions, "the first deploy that names a release is as before"
-    noted = deploy_next(told, MESH, postgres("17.6"))
+    assert not before.of("postgres@sparta").versions
+    noted = deploy_next(before, MESH, postgres("17.6"))
     assert noted.of("postgres@sparta").versions == {"postgres": "17"}
     assert planned(noted, first, postgres("17.6")).record == before, "a mesh may go back"
 

@@ -7,6 +7,7 @@ import pytest
 from gitmesh.core.model.mesh import Pause, Registry, RolloutPolicy
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.load.mesh_file import time_zones
+from tests.formats import with_release
 from tests.repo.load.test_commit import BASE, _load, _load_files, _refused
 
 MESH = BASE["mesh.yaml"] + "seats: {hall: database}\n"
@@ -15,9 +16,9 @@ HANDED = "id: ENC[a]\nvalue: ENC[b]\nsops: {mac: 'ENC[c]'}\n"
 
 def test_all_mesh_settings_load() -> None:
     mesh, refusals = _load(
-        mesh=MESH
+        mesh=with_release(MESH, "1.4.0")
         + "registries: {docker.io: {mirror: mirror.example.org, credential: hub}, ghcr.io: {}}\n"
-        + "rollout: {first: big}\nnotify: {team: 'https://ntfy.example.org/x'}\ngitmesh: '1.4.0'\n"
+        + "rollout: {first: big}\nnotify: {team: 'https://ntfy.example.org/x'}\n"
         + "deploy: {branch: live, keep: 3}\norigin: ssh://git@git.example.org/hellas.git\n",
         handed__hub=HANDED,
     )
