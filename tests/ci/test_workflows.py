@@ -33,7 +33,7 @@ WORKFLOWS = [*sorted(TEMPLATES.glob("github-*.yml")), *sorted(OURS.glob("*.yml")
 PINNED = {
     "actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1": "v7.0.1",
     "actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97": "v7.0.0",
-    "actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f": "v7.0.0",
+    "actions/upload-artifact@cf430e030ddbb5b0abf93d22962f4752f3646cd9": "v7.0.2",
 }
 """The allowed actions and their releases. GitHub dropped node20, and v6 or later uses node24."""
 FAKE_UPLOAD_ACTION = """\
