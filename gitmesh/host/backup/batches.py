@@ -6,9 +6,9 @@ name on. The batches therefore cover the whole path, even if restic's listing ga
 
 from __future__ import annotations
 
-import os
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from itertools import takewhile
 from pathlib import PurePath
 
 import msgspec
@@ -109,8 +109,7 @@ def divide(entries: Iterable[SnapshotEntry], snapshot: str, path: str, limit: in
                 pattern_bytes += len(f"--include=!{pattern}".encode())
         else:
             if batch.size and batch.size + entry.size // 2 > limit:
-                shared = os.path.commonprefix([previous, entry.path])  # noqa: RUF071 - may end within a name
-                prefix = entry.path[: len(shared) + 1]
+                prefix = _distinct_prefix(entry.path, previous)
                 if prefix.split("/") > start.split("/"):  # garbled names can be out of order
                     start, patterns = prefix, _patterns_from(prefix, path)
                     batch.patterns += tuple(f"!{each}" for each in patterns)
@@ -144,6 +143,12 @@ def _patterns_from(start: str, folder: str) -> list[str]:
         later_character = "?" if start[index] == "/" else f"[^\x01-\\{start[index]}]"
         patterns.append(f"{_listed_pattern(start[:index])}{later_character}*")
     return patterns
+
+
+def _distinct_prefix(path: str, previous: str) -> str:
+    """Return `path` up to its first character that differs from `previous`, which may be within a name."""
+    shared = takewhile(lambda pair: pair[0] == pair[1], zip(path, previous, strict=False))
+    return path[: len(list(shared)) + 1]
 
 
 def _listed_pattern(path: str) -> str:
