@@ -27,6 +27,7 @@ from gitmesh.app.remote.access import Route
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assess.expectation import SiteProbe
 from gitmesh.assets import asset
+from gitmesh.catalogue.bundled_images import bundled_images
 from gitmesh.cli.main import cli
 from gitmesh.cli.output.sync import SyncOutput
 from gitmesh.core.model.image_overrides import module_with_images
@@ -62,7 +63,7 @@ WITHOUT_PORT = "FROM scratch AS web\nCOPY index.html /\n"
 @pytest.fixture(scope="module")
 def station(tmp_path_factory):
     with workstation(tmp_path_factory.mktemp("station")) as found:
-        found.bases.push("library/registry:3.1.2")
+        found.bases.push(f"library/registry:{bundled_images('registry')[0].tag}")
         found.bases.push("library/caddy:2.11.9")
         yield found
 
