@@ -18,11 +18,13 @@ from tests.years.replay_server import find_command
 pytestmark = [pytest.mark.integration, pytest.mark.real]
 
 RECORDINGS = {PREVIOUS: read_recording(PREVIOUS)}
+UPDATES_MODULES = "how-to/catalogues.md: Update bundled modules"
+"""A release has nothing to update in its own modules, whereas a later one looks up their new images."""
 REPLAYED = [
     (release, recipe)
     for release, recording in RECORDINGS.items()
     for recipe, results in recording.items()
-    if results != needing_servers(results)
+    if results != needing_servers(results) and recipe != UPDATES_MODULES
 ]
 IN_CI = (
     "*: Add an application",

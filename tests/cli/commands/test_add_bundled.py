@@ -259,8 +259,10 @@ def test_prompts_for_a_secret(world, monkeypatch):
     assert "monitor@athens.licence" in committed(world).mesh.handed
 
 
-def test_lego_is_added_and_corrected_with_the_same_commands(world, tmp_path):
-    prepare(world)
+@pytest.mark.real
+def test_lego_is_added_and_corrected_with_the_same_commands(world, registry, tmp_path):
+    registry.push(f"goacme/lego:{bundled_images('lego')[0].tag}")
+    prepare(world, registry)
     name, versions = "lego@delphi.credentials", set()
     for provider in ("cloudfare", "cloudflare"):
         (tmp_path / "dns.env").write_text(f"CF_DNS_API_TOKEN=token-for-{provider}\n")

@@ -291,7 +291,7 @@ def test_log_is_replayed_with_the_image_that_brought_an_extension(site, monkeypa
         shutil.copytree(folder, plain / folder.relative_to("/"), symlinks=True, ignore=ignored)
     module = site.world.mesh / "modules/postgres/module.yaml"
     old = next(each for each in module.read_text().split() if each.startswith("docker.io/library/postgres:"))
-    new = f"docker.io/pgvector/pgvector:0.8.0-pg17@sha256:{'c' * 64}"
+    new = f"docker.io/pgvector/pgvector:0.8.0-pg18@sha256:{'c' * 64}"
     module.write_text(module.read_text().replace(old, new))
     assert not site.settle()
     table = "CREATE TABLE orders AS SELECT 1 AS id, 'a=>1'::hstore AS tags"
