@@ -193,7 +193,10 @@ def _offer_alerts(first: FirstMachine, *, can_ask: bool) -> None:
         return
     try:
         if can_ask and click.confirm("\nSet up alerts by webhook or email now?", default=True):
-            click.get_current_context().invoke(add, name=ALERTS, repo=first.folder)
+            # Parsing also runs the options' callbacks, which `Context.invoke` would skip.
+            arguments = [ALERTS, "--repo", str(first.folder)]
+            with add.make_context("add", arguments, parent=click.get_current_context()) as context:
+                add.invoke(context)
             return
     except CommandError as error:
         print_error(error)

@@ -203,7 +203,6 @@ def test_relay_is_verified_and_node_output_stays_text(mesh, network, tmp_path):
     (tmp_path / "users").unlink()
 
 
-@pytest.mark.system
 def test_start_offers_alerts_which_follow_a_move(mesh, monkeypatch):
     first = SimpleNamespace(folder=mesh.mesh, existing_mesh=lambda: open_mesh(mesh.mesh).mesh)
 
