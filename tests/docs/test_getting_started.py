@@ -17,7 +17,7 @@ from tests.images.local_registry import serving
 from tests.lab.mesh import code_blocks
 from tests.real import PROJECT
 from tests.recipe_runner import sections
-from tests.template import TEMPLATE
+from tests.template import TEMPLATE, template_image
 
 
 def run_shell(lines: str, folder: Path, **environment: str) -> str:
@@ -61,6 +61,8 @@ def test_adoption_guide_works_as_written(tmp_path: Path) -> None:
     (take_over,) = steps["3. Deploy and take over"]
     mesh = shutil.copytree(TEMPLATE, tmp_path / "mesh")
     shutil.rmtree(mesh / "assignments/athens")
+    server = mesh / "modules/postgres/module.yaml"  # the guide has the reader match its version first
+    server.write_text(server.read_text().replace(template_image("postgres"), "library/postgres:17.12"))
     machine = (
         f'docker() {{ case "$*" in "ps -q") echo ids;; "inspect ids") cat "{COMPOSE}";; esac; }}\n'
         'ssh() { [ "$1" = athens ] && eval "$2"; }\n'

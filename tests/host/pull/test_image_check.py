@@ -42,10 +42,10 @@ def test_findings_are_shown_until_the_image_changes(tmp_path):
         return world.pull("delphi", world.pass_time(1))
 
     with serving(tmp_path) as registry:
-        registry.push("library/postgres:17.90")
-        registry.push("library/postgres:18.1")
+        registry.push("library/postgres:18.90")
+        registry.push("library/postgres:19.1")
         world.edit(
-            "modules/postgres/module.yaml", ["containers", "postgres", "maintained", "17"], "2020-01-01"
+            "modules/postgres/module.yaml", ["containers", "postgres", "maintained", "18"], "2020-01-01"
         )
         world.edit("mesh.yaml", ["gitmesh"], __version__)
         world.edit("mesh.yaml", ["registries"], {"docker.io": {"mirror": registry.address}})
@@ -53,17 +53,17 @@ def test_findings_are_shown_until_the_image_changes(tmp_path):
         deploy(world)
         before = world.pull("delphi")
         check()
-    assert updates(world) == {"postgres": "17.90"}
+    assert updates(world) == {"postgres": "18.90"}
     status = output(world, "status")
     assert "gitmesh image update" in status and "gitmesh image outdated" in status
     output(world, "overview", tmp_path / "site")
-    assert "17.90" in (tmp_path / "site/index.html").read_text()
+    assert "18.90" in (tmp_path / "site/index.html").read_text()
 
     offline = check()
     assert all(each.problem for each in offline.images) and offline.failed == before.failed
-    assert updates(world) == {"postgres": "17.90"}
+    assert updates(world) == {"postgres": "18.90"}
 
-    image = f"docker.io/library/postgres:17.90@sha256:{'a' * 64}"
+    image = f"docker.io/library/postgres:18.90@sha256:{'a' * 64}"
     world.edit("modules/postgres/module.yaml", ["containers", "postgres", "image"], image)
     deploy(world)
     assert not updates(world)
