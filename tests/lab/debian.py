@@ -19,7 +19,8 @@ from tests.real import PROJECT, require
 
 _WANTED = (*PACKAGES, USERSPACE_WIREGUARD)
 # pip would evaluate the markers for this Python instead of the machine's, so offer every package.
-_LOCKED = re.sub(rb" ;.*(?= \\)", b"", (PROJECT / LOCK_FILE).read_bytes())
+_MARKERS = re.compile(rb" ;.*(?= \\)")
+_LOCKED = _MARKERS.sub(b"", (PROJECT / LOCK_FILE).read_bytes())
 _OFFERED = sha256(" ".join(_WANTED).encode() + _LOCKED).hexdigest()[:12]
 _ENVIRONMENT = {**os.environ, "PATH": PATH}
 _PYTHONS = {"bookworm": "3.11", "trixie": "3.13"}
@@ -119,6 +120,20 @@ def arm64_wheels() -> Path:
         _build(*download, "-d", folder, "-r", "/dev/stdin", given=_LOCKED)
 
     return built_once(CACHE / "trixie" / f"wheels-arm64-{cache_key(_LOCKED)}", build)
+
+
+def offer_wheels(machine: Machine, lock: bytes) -> None:
+    """Also let a bare machine's pip install what another release has locked."""
+    suite, wanted = machine.debian.parent.name, _MARKERS.sub(b"", lock)
+    options = ("--quiet", "--no-deps", "--only-binary=:all:", f"--python-version={_PYTHONS[suite]}")
+
+    def build(folder: Path) -> None:
+        _build(
+            sys.executable, "-m", "pip", "download", *options, "-d", folder, "-r", "/dev/stdin", given=wanted
+        )
+
+    folder = built_once(CACHE / suite / f"wheels-{cache_key(wanted)}", build)
+    machine.shell(f"echo '    {folder}' >> /etc/pip.conf")
 
 
 def _build(*command: str | Path, given: bytes = b"") -> None:

@@ -22,9 +22,10 @@ from gitmesh import __version__
 from gitmesh.app.nodes.own_wheel import build_wheel
 from gitmesh.app.roles.start_steps import hook_steps
 from gitmesh.assets import asset
+from gitmesh.build_info import LOCK_FILE
 from gitmesh.core.model.format_versions import FORMAT_RELEASES
 from tests.forge.gitea_server import wait_for
-from tests.lab.debian import replace_root_login
+from tests.lab.debian import offer_wheels, replace_root_login
 from tests.lab.lab import Lab
 from tests.lab.quick_start import (
     LAPTOP,
@@ -83,6 +84,8 @@ def install_both_versions(lab: Lab) -> None:
     ZipFile(io.BytesIO(build_wheel())).extractall(home / "new")
     install_release(PREVIOUS, home / "old")
     use_lab_modules(lab[LAPTOP], home / "old")
+    for name in NODES:
+        offer_wheels(lab[name], (home / "old" / LOCK_FILE).read_bytes())
 
 
 @pytest.fixture(scope="module")
