@@ -465,6 +465,8 @@ def test_a_line_with_a_byte_order_mark_is_refused_until_it_is_converted(world: W
         )
         assert hand(world, TOKEN, "--file", converted, "--strip-newline").exit_code == 0
         assert decrypt_supplied(world) == VALUE.encode()
+    for each in (marked, converted):  # the search for leaked secrets would report them
+        each.unlink()
 
 
 @pytest.mark.parametrize("key", ["env.TOKEN", "env.TOKEN_FILE"])
