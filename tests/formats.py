@@ -6,10 +6,10 @@ Fixtures name the current release. Only a test of an earlier format's behaviour 
 import re
 
 from gitmesh import __version__
-from gitmesh.core.model.format_versions import FORMAT_RELEASES
+from gitmesh.core.model.format_versions import FORMAT
 
 CURRENT_RELEASE = __version__
-CURRENT_FORMAT = FORMAT_RELEASES[-1]
+CURRENT_FORMAT = FORMAT
 """The document format of `CURRENT_RELEASE`."""
 
 

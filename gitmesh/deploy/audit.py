@@ -15,7 +15,6 @@ from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import CANNOT_RUN
-from gitmesh.core.resolve.resolver import resolve
 from gitmesh.deploy.content import (
     RECORD_PATH,
     approved_record,
@@ -25,10 +24,10 @@ from gitmesh.deploy.content import (
     unsigned_files,
     unverified_record,
 )
-from gitmesh.deploy.past_commits import past_refusals
 from gitmesh.deploy.pending import RESOLVER_SPEC, same_content
 from gitmesh.deploy.remote_state import Origin, newest_root, without_later_roots
 from gitmesh.deploy.replay import replay_record
+from gitmesh.deploy.resolve_commit import resolve_commit
 from gitmesh.repo.git.log import main_line
 from gitmesh.repo.git.objects import parents_of, read_file, read_files
 from gitmesh.repo.git.transport import RepoError, fetch
@@ -245,8 +244,8 @@ def _rebuild_files(origin: Origin, head: Head, record: Record) -> dict[str, byte
             "git fetch origin",
         ) from None
     mesh, refused = load(tree.files)
-    resolution = resolve(mesh, record)
-    if tree.refusals or {each.code for each in refused} - CANNOT_RUN or past_refusals(resolution):
+    resolution = resolve_commit(mesh, record, tree.files, is_refused=bool(refused), is_past=True)
+    if tree.refusals or {each.code for each in refused} - CANNOT_RUN or resolution.refusals:
         raise RepoError(f"approved commit {source.commit} does not resolve on this machine", "gitmesh check")
     return build_deploy_files(resolution, tree.files)
 

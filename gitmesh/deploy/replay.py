@@ -20,9 +20,7 @@ from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.preview import PREVIEW_PURGE_PREFIX, preview_purge_id
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import CANNOT_RUN
-from gitmesh.core.resolve.resolver import resolve
 from gitmesh.deploy.confirmed_facts import revertible_upgrades
-from gitmesh.deploy.past_commits import past_refusals
 from gitmesh.deploy.resolve_commit import resolve_commit
 from gitmesh.repo.git.history import first_parents
 from gitmesh.repo.git.log import commits, main_line
@@ -121,11 +119,9 @@ def _replay_commits(cache: Path, record: Record, history: Sequence[str]) -> tupl
             )
         mesh = replace(mesh, purges=tuple(id_ for id_ in mesh.purges if id_ not in unmatched))
         for before in _candidate_records(record, unmatched):
-            resolution = resolve_commit(mesh, before, tree.files, is_refused=False)
-            if past_refusals(resolution):
+            resolution = resolve_commit(mesh, before, tree.files, is_refused=False, is_past=True)
+            if resolution.refusals:
                 continue
-            if each != history[-1] and resolution.record.gitmesh != before.gitmesh:
-                resolution = resolve(mesh, resolution.record)  # new formats begin with the second deploy
             record = before if each == history[-1] else _assume_transfers_done(resolution.record)
             resolved.append(each)
             break

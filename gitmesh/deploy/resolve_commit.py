@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Refusal
+from gitmesh.repo.conversions.releases import is_old_mesh
 from gitmesh.repo.load.failures import internal_error_refusal
 from gitmesh.repo.yaml.normal_form import may_not_be_normal, normal_form_refusals
 from gitmesh.trust.canonical import NotCanonicalError
@@ -23,15 +24,20 @@ if TYPE_CHECKING:
 _Builder = Callable[["Resolution", Mapping[str, bytes]], Mapping[str, bytes]]
 
 
-def resolve_commit(mesh: Mesh, record: Record, files: Mapping[str, bytes], *, is_refused: bool) -> Resolution:
+def resolve_commit(
+    mesh: Mesh, record: Record, files: Mapping[str, bytes], *, is_refused: bool, is_past: bool = False
+) -> Resolution:
     """Resolve the mesh that `files` describe. Unpublishable text and unexpected errors become refusals.
 
-    `is_refused` says that the loader has refused something.
+    `is_refused` says that the loader has refused something. An old mesh takes no new changes, so it keeps the
+    rules under which it was deployed. So does a commit that `is_past`.
     """
     from gitmesh.core.resolve.resolver import Resolution, resolve
+    from gitmesh.repo.conversions.rules import checks_added_since
 
+    skipped = checks_added_since(mesh.gitmesh) if is_past or is_old_mesh(mesh, record) else []
     try:
-        resolution = resolve(mesh, record)
+        resolution = resolve(mesh, record, skipped=skipped)
     except Exception as error:  # a fault in gitmesh must refuse one commit, not stop the controller
         refusals = (internal_error_refusal(error),)
         return Resolution(

@@ -1,16 +1,14 @@
-"""Choose document formats according to the release that mesh.yaml names.
-
-A node rejects documents with unknown keys, so `gitmesh upgrade` names a release only once all nodes run it.
-Before 0.8.0, nodes could learn from their declaration which release to install. The deploy that first named
-such a release therefore still used the old formats. The record stores the release that the last deploy named.
-"""
+"""Compare releases, and name the only document format that this release writes."""
 
 from __future__ import annotations
 
 from functools import lru_cache
 
-from gitmesh.core.model.record import EMPTY, Record
+from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Fix
+
+FORMAT = "0.7.0"
+"""The oldest release that can read what this one publishes. Nodes reject documents with unknown keys."""
 
 FIRST_RELEASE = "0.1.0"
 """A mesh that names no release uses the formats of this release."""
@@ -46,31 +44,23 @@ def can_read(release: str, since: str) -> bool:
 
 
 def is_strict(named: str | None, since: str = V0_5) -> bool:
-    """Return whether a mesh of the release `named` is refused for what releases before `since` accepted.
-
-    The deployed formats do not count, or the commit that raises the release would deploy once and then block
-    every later deploy.
-    """
-    return can_read(named or FIRST_RELEASE, since)
+    return True
 
 
 def release_to_record(release: str | None) -> str | None:
-    """Return `release` if it is 0.2.0 or later, otherwise None, as older records have no such field."""
-    return release if release is not None and can_read(release, V0_2) else None
+    return release
 
 
 def formats_of(named: str | None, record: Record) -> str:
-    """Return the newest formats that both mesh.yaml's release (`named`) and the record's can read.
+    return FORMAT
 
-    The record does not count for the first deploy, or from 0.8.0, because no node waits for an update.
+
+def awaits_upgrade(named: str | None) -> bool:
+    """Return whether a mesh that names this release may still be served by the previous release's programs.
+
+    They must be able to reproduce its deployments, so new defaults begin with the commit of `upgrade`.
     """
-    before = named if record == EMPTY or is_strict(named, V0_8) else record.gitmesh
-    known = [
-        each
-        for each in FORMAT_RELEASES
-        if can_read(named or FIRST_RELEASE, each) and can_read(before or FIRST_RELEASE, each)
-    ]
-    return known[-1] if known else FIRST_RELEASE
+    return named is None or not can_read(named, "0.8.0")
 
 
 def raise_release_fix(named: str | None, next_step: str, release: str = V0_2) -> Fix:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import product
 
-from gitmesh.core.model.format_versions import FIRST_RELEASE, is_strict
 from gitmesh.core.model.hosted import is_hosted_by
 from gitmesh.core.model.http_service import is_service_contract
 from gitmesh.core.model.ids import assignment_of, node_of, renamed_id
@@ -21,7 +20,6 @@ from gitmesh.core.plan.review import ValueChange
 from gitmesh.core.plan.risks import PlanRisk, RiskKind
 from gitmesh.core.plan.service_sides import ServiceSide, ServiceSides
 from gitmesh.core.resolve import backups
-from gitmesh.core.resolve.checks.run_checks import STRICT_CHECKS
 from gitmesh.core.resolve.final_points import missing_servers
 from gitmesh.core.resolve.resolver import Resolution
 
@@ -203,8 +201,6 @@ def shared_data_risks(new: Resolution, risks: Iterable[PlanRisk]) -> Iterator[Pl
 def settings_risks(old: Resolution, new: Resolution, renamed: Mapping[str, str]) -> Iterator[PlanRisk]:
     yield from _source_risks(old.mesh, new.mesh)
     yield from _secret_risks(old, new)
-    if any(is_strict(old.mesh.gitmesh, e) and not is_strict(new.mesh.gitmesh, e) for e in STRICT_CHECKS):
-        yield PlanRisk(RiskKind.RULES_RELAXED, new.mesh.name, new.mesh.gitmesh or FIRST_RELEASE)
     for seat, holder in old.holders.items():
         if renamed_id(holder, renamed) != new.holders.get(seat):
             yield PlanRisk(RiskKind.SEAT_MOVED, seat, f"{holder} → {new.holders.get(seat, 'nobody')}")

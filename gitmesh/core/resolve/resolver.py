@@ -5,7 +5,7 @@ The same commit and record give the same resolution on any machine (B22).
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from msgspec import Struct, field
 
@@ -25,7 +25,7 @@ from gitmesh.core.resolve.bindings import (
     ResolvedSecret,
 )
 from gitmesh.core.resolve.checks.previews import with_close_fix, without_inherited_refusals
-from gitmesh.core.resolve.checks.run_checks import run_checks
+from gitmesh.core.resolve.checks.run_checks import Check, run_checks
 from gitmesh.core.resolve.fields import FieldReader
 from gitmesh.core.resolve.kept_images import bind_kept_images
 from gitmesh.core.resolve.last_deploy import LastDeploy, match_last_deploy
@@ -56,7 +56,6 @@ class Resolution(Struct, frozen=True):
     complete: bool = True
     """Whether every stage produced all its values, so that any refusals come from checks."""
     warnings: tuple[Refusal, ...] = ()
-    """The findings of `STRICT_CHECKS`, if the mesh names an earlier release."""
     replicas: ReplicaBindings = field(default_factory=dict)
 
     @property
@@ -64,12 +63,19 @@ class Resolution(Struct, frozen=True):
         return FieldReader(self.mesh, self.bindings)
 
 
-def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate: bool = True) -> Resolution:
+def resolve(
+    mesh: Mesh,
+    record: Record,
+    earlier: Mesh | None = None,
+    *,
+    validate: bool = True,
+    skipped: Collection[Check] = (),
+) -> Resolution:
     """Resolve `mesh`, keeping the allocations in `record` stable.
 
     The `earlier` mesh only decides which of two claims to a name, identity, port or path is refused. Each
     stage refuses only the values that it cannot produce and continues, so one run reports every mistake
-    (B10). `run_checks` then validates the values, unless `validate` is false.
+    (B10). `run_checks` then validates the values, unless `validate` is false, without the `skipped` checks.
     """
     # Renames and moves come first, or a moved assignment would look like a removal and an addition.
     mesh, last = match_last_deploy(mesh, record)
@@ -77,7 +83,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
     recorded = build_next_record(mesh, last, bound)
     secrets = _all_secrets(mesh, bound, recorded.record)  # the record lists the backups' passwords
     draft = _draft_resolution(mesh, earlier, last, bound, recorded)
-    check_refusals, warnings = run_checks(draft) if validate else ([], [])
+    check_refusals, warnings = run_checks(draft, skipped) if validate else ([], [])
 
     # Only these leave a value missing, and so make the resolution incomplete.
     stage_refusals = [*last.refusals, *bound.refusals, *recorded.refusals]

@@ -14,19 +14,22 @@ from gitmesh.core.model.system_folders import unsafe_place_problem
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
-def check_unsafe_places(draft: ResolutionDraft) -> tuple[list[Refusal], list[Refusal]]:
-    """Return the refusals for new placements, and the warnings for those that the record knows."""
-    refusals: list[Refusal] = []
-    warnings: list[Refusal] = []
+def check_unsafe_places(draft: ResolutionDraft) -> list[Refusal]:
+    """Refuse the unsafe places that the record does not know."""
+    return [finding for finding, is_deployed in _judge_places(draft) if not is_deployed]
+
+
+def unsafe_place_warnings(draft: ResolutionDraft) -> list[Refusal]:
+    return [finding for finding, is_deployed in _judge_places(draft) if is_deployed]
+
+
+def _judge_places(draft: ResolutionDraft) -> Iterator[tuple[Refusal, bool]]:
+    """Yield the finding for each unsafe place, and whether it is already deployed."""
     found = list(find_unsafe_places(draft.mesh))
     in_use, left = (set(_places_in_use(draft)), set(_places_left(draft))) if found else (set(), set())
     for assignment, path, finding in found:
         place = path.rstrip("/")
-        if (identity_of(assignment, None), place) in in_use or (assignment.module, place) in left:
-            warnings.append(finding)
-        else:
-            refusals.append(finding)
-    return refusals, warnings
+        yield finding, (identity_of(assignment, None), place) in in_use or (assignment.module, place) in left
 
 
 def find_unsafe_places(mesh: Mesh) -> Iterator[tuple[Assignment, str, Refusal]]:

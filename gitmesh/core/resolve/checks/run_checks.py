@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import cache
 
 from msgspec.structs import replace
@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from gitmesh.core.definition.checker import handed_value_fix
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.cycles import find_cycle
-from gitmesh.core.model.format_versions import V0_2, V0_5, V0_6, V0_7, can_read, is_strict
+from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.identity import identity_of, logins
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Mesh, Module
@@ -72,7 +72,7 @@ from gitmesh.core.resolve.registries import check_own_registries
 from gitmesh.core.resolve.requirement_renames import check_renames
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 from gitmesh.core.resolve.seats import check_guarded_seats, check_single_vault
-from gitmesh.core.resolve.unsafe_places import check_unsafe_places
+from gitmesh.core.resolve.unsafe_places import check_unsafe_places, unsafe_place_warnings
 from gitmesh.core.resolve.upgrade_digests import check_upgrade_digests
 
 
@@ -260,12 +260,15 @@ def check_data(draft: ResolutionDraft) -> Iterator[Refusal]:
     yield from check_older_copies(mesh, record, draft.next_record, draft.taken_up)
 
 
+Check = Callable[[ResolutionDraft], Iterable[Refusal]]
+
 # All checks run on the same draft and cannot see each other's refusals, so dependent checks must be combined,
 # as in `check_removals`. The order follows the resolver's stages. Output is sorted by
 # `refusal.sort_refusals`, so this order only breaks exact ties.
-CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
+CHECKS: tuple[Check, ...] = (
     # Seats and names, compared with the last deploy.
     check_guarded_seats,
+    check_single_vault,
     check_renames,
     # Unreadable fields. They are refused here, so later checks skip them.
     check_readable,
@@ -275,12 +278,16 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_alert_destinations,
     check_image_overrides,
     check_routes,
+    check_narrowed,
+    check_narrowed_logins,
     check_edge_certificates,
     check_proxy,
     # Uniqueness.
     check_names,
+    check_shared_hosts,
     check_places,
     check_vacated_places,
+    check_unsafe_places,
     check_identities,
     check_resource_names,
     # Limits of the nodes' release, and permissions.
@@ -291,6 +298,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_connections,
     check_crossings,
     check_grants,
+    check_host_jobs,
     check_previews,
     check_replicas,
     check_replica_routes,
@@ -316,31 +324,14 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_upgrade_digests,
     check_bucket_switches,
     check_transfers,
+    check_architectures,
     check_restores,
     check_borrowed_keys,
     check_replica_data,
 )
 
-STRICT_CHECKS: dict[str, tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...]] = {
-    V0_5: (check_host_jobs, check_narrowed, check_shared_hosts, check_single_vault),
-    V0_6: (check_narrowed_logins,),
-    V0_7: (check_architectures,),
-}
-"""The rules that a working mesh of an earlier release may break. They only warn until it names theirs."""
 
-
-def run_checks(draft: ResolutionDraft) -> tuple[list[Refusal], list[Refusal]]:
-    """Return the refusals and the warnings of all checks."""
-    refusals = [each for check in CHECKS for each in check(draft)]
-    new_places, deployed_places = check_unsafe_places(draft)
-    refusals += new_places
-    warnings = [*narrowed_login_warnings(draft), *deployed_places]
-    for release, checks in STRICT_CHECKS.items():
-        found = [each for check in checks for each in check(draft)]
-        if is_strict(draft.mesh.gitmesh, release):
-            refusals += found
-        else:
-            warnings += [
-                replace(each, message=f"{each.message}; format {release} refuses this") for each in found
-            ]
-    return refusals, warnings
+def run_checks(draft: ResolutionDraft, skipped: Collection[Check]) -> tuple[list[Refusal], list[Refusal]]:
+    """Return the refusals of all checks that are not `skipped`, and the warnings."""
+    refusals = [each for check in CHECKS if check not in skipped for each in check(draft)]
+    return refusals, [*narrowed_login_warnings(draft), *unsafe_place_warnings(draft)]

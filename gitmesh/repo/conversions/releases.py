@@ -1,0 +1,25 @@
+"""Recognise the meshes and deployments that need `gitmesh upgrade`."""
+
+from __future__ import annotations
+
+from gitmesh.core.model.format_versions import FORMAT, can_read
+from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.record import EMPTY, Record
+
+FIRST_RELEASE = "0.1.0"
+"""The release of a mesh, record or deployment that names none."""
+_PREVIOUS_RELEASE = "0.7.0"
+
+
+def predates(named: str | None, release: str) -> bool:
+    return not can_read(named or FIRST_RELEASE, release)
+
+
+def is_old_mesh(mesh: Mesh, record: Record) -> bool:
+    """Return whether the mesh is deployed, and names a release before the previous one."""
+    return predates(mesh.gitmesh, _PREVIOUS_RELEASE) and record != EMPTY
+
+
+def is_old_format(formats: str | None) -> bool:
+    """Return whether a record or deployment has a format that this release reads, but does not write."""
+    return predates(formats, FORMAT)
