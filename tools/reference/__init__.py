@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from tools.reference import applications, codes, commands, configuration, defaults, format_keys
+from tools.reference import applications, codes, commands, configuration, defaults
 
 FOLDER = Path(__file__).resolve().parents[2] / "docs" / "reference"
 
@@ -12,7 +12,6 @@ PAGES: dict[str, tuple[str, Callable[[], Iterable[str]]]] = {
     "cli.md": ("the commands' help texts", commands.blocks),
     "configuration.md": ("schemas/", configuration.blocks),
     "defaults-and-ports.md": ("tools/reference/defaults.py", defaults.blocks),
-    "format-keys.md": ("gitmesh/core/model/format_keys.py", format_keys.blocks),
     "refusals.md": ("gitmesh/explain/", codes.refusal_blocks),
     "status-reasons.md": ("gitmesh/explain/reasons.md", codes.reason_blocks),
 }

@@ -53,8 +53,7 @@ def blocks() -> Iterator[str]:
         "This page lists every key of every YAML configuration file. In a key, `*` is a name or path that "
         "you choose. A nested key marked as required is needed only if you use its parent. For YAML rules "
         "and references, see [the mesh repository](repository.md). `gitmesh schema KIND` prints a file's "
-        "JSON Schema, which [your editor can use](../how-to/write-modules.md#set-up-editor-completion). "
-        "Some keys need a [newer format](format-keys.md) than a mesh has before its upgrade."
+        "JSON Schema, which [your editor can use](../how-to/write-modules.md#set-up-editor-completion)."
     )
     yield "\n".join(f"- {heading_link(title)}" for title in files)
     remaining = dict(_SECTIONS)
