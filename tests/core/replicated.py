@@ -6,7 +6,6 @@ from gitmesh.app.add.image_module import module_document
 from gitmesh.app.add.image_request import BackingService
 from gitmesh.app.add.image_settings import ImageSettings
 from gitmesh.core.declare.declarations import build_declarations
-from gitmesh.core.model.format_keys import KeyGate
 from tests.core.resolve.support import MESH_YAML, base_at, resolved
 from tests.formats import CURRENT_RELEASE
 
@@ -62,9 +61,7 @@ def generated_shop(*replicas, release=CURRENT_RELEASE, edit=lambda module: None,
         release={"command": ["migrate"]},
         workers=[{"command": ["sidekiq"]}, {"command": ["clock"]}],
     )
-    module = module_document(
-        "shop", f"docker.io/a/shop:1@sha256:{'0' * 64}", image, KeyGate(release, release)
-    )
+    module = module_document("shop", f"docker.io/a/shop:1@sha256:{'0' * 64}", image)
     edit(module)
     return {
         **base_at(release),

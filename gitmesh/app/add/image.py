@@ -13,7 +13,6 @@ from gitmesh.app.add.draft import DraftListener
 from gitmesh.app.add.image_mapping import parse_mappings
 from gitmesh.app.add.image_module import (
     describe_module,
-    key_gate,
     module_document,
     module_files,
     with_mappings,
@@ -86,7 +85,7 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
         seen = RemoteImage(digest=UNPUSHED_DIGEST, ports=(8080,))
         pinned = f"{image.partition('@')[0]}@{seen.digest}"
         settings = self._settings(pinned, seen, None)
-        document = module_document(self.source, pinned, settings, key_gate(self.head))
+        document = module_document(self.source, pinned, settings)
         return PinnedFiles(module_files(self.head, document))
 
     @property
@@ -162,14 +161,14 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
     def _settings(self, image: str, seen: RemoteImage, prompter: ImagePrompter | None) -> ImageSettings:
         options = with_called_services(self.head.mesh, self.request.options, self.environment)
         settings = decide_settings(image, seen, options, prompter)
-        unmapped = module_document(self.source, image, settings, key_gate(self.head))
+        unmapped = module_document(self.source, image, settings)
         return with_mappings(settings, parse_mappings(options.mappings), self.head, unmapped)
 
     def _module_files(
         self, image: str, seen: RemoteImage, prompter: ImagePrompter | None
     ) -> dict[str, bytes]:
         settings = self._settings(image, seen, prompter)
-        document = module_document(self.source, image, settings, key_gate(self.head))
+        document = module_document(self.source, image, settings)
         self.listener.show_notes(list(describe_module(document, settings)))
         return module_files(self.head, document)
 

@@ -22,8 +22,6 @@ from gitmesh.composefile.emit.module_yaml import UnwritableModuleError, format_d
 from gitmesh.composefile.emit.update_order import why_stop_first
 from gitmesh.core.model.declaration import START_FIRST
 from gitmesh.core.model.exclusive_database import EXCLUSIVE
-from gitmesh.core.model.format_keys import KeyGate, KeyScope
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_4, can_read
 from gitmesh.core.model.http_service import HTTP_SERVICE, SERVICE_ASK
 from gitmesh.core.model.mesh import ANYBODY, Json
 from gitmesh.core.model.reference import parse, references
@@ -99,8 +97,8 @@ _OPTIONAL_ROUTE = {"module": "route", "upstream": f"${{{PORT}:address}}", "optio
 _RESERVED_NAMES = {PORT, ROUTE, "consumer", *(name for each in _WIRING.values() for name in each.requires)}
 
 
-def module_document(name: str, image: str, settings: ImageSettings, gate: KeyGate) -> dict[str, Json]:
-    """Return the module for the pinned `image`. It leaves out the optional keys that `gate` would refuse."""
+def module_document(name: str, image: str, settings: ImageSettings) -> dict[str, Json]:
+    """Return the module for the pinned `image`."""
     wirings = _wirings(settings)
     requires = {key: value for each in wirings for key, value in each.requires.items()}
     mounts = _name_directories(settings.volumes, settings.directories, requires)
@@ -108,16 +106,16 @@ def module_document(name: str, image: str, settings: ImageSettings, gate: KeyGat
     after = {"after": [_REDIS]} if BackingService.REDIS in settings.backing else {}
 
     main = "web" if settings.port else "app"
-    containers = {main: _application(image, settings, wirings, mounts, gate) | after}
+    containers = {main: _application(image, settings, wirings, mounts) | after}
     for name_of_worker, start in _named_workers(settings).items():
         containers[name_of_worker] = {"like": main, **_escaped_commands(start)}
     if after:
-        containers[_REDIS] = _private_redis(gate)
+        containers[_REDIS] = _private_redis()
     release = {"at": _release_event(settings), "like": main, **_escaped_commands(settings.release), **after}
     jobs = {"release": release} if settings.release else {}
 
     parts = _without_empty({"requires": requires, "containers": containers, "jobs": jobs})
-    if settings.port and not why_stop_first(parts, main, gate.formats):
+    if settings.port and not why_stop_first(parts, main):
         containers[main]["update"] = START_FIRST
     return {"module": name, **parts}
 
@@ -167,11 +165,6 @@ def with_mappings(
             raise
     added = {name: fields.value_of(name, text) for name, text in texts.items() if text != NONE}
     return replace(settings, mapped=kept | added)
-
-
-def key_gate(checkout: Checkout) -> KeyGate:
-    named = checkout.mesh.gitmesh
-    return KeyGate(named or FIRST_RELEASE, named)
 
 
 def module_files(checkout: Checkout, document: dict[str, Json]) -> dict[str, bytes]:
@@ -351,7 +344,7 @@ def _variables(settings: ImageSettings) -> dict[str, MappedValue]:
 
 
 def _application(
-    image: str, settings: ImageSettings, wirings: Sequence[Wiring], mounts: Mapping[str, str], gate: KeyGate
+    image: str, settings: ImageSettings, wirings: Sequence[Wiring], mounts: Mapping[str, str]
 ) -> dict[str, Json]:
     env: dict[str, Json] = {}
     secrets: dict[str, Json] = {}
@@ -364,7 +357,7 @@ def _application(
     container = {
         "image": image,
         "user": settings.user,
-        "reads-as": ANYBODY if has_named_user and can_read(gate.formats, V0_2) else None,
+        "reads-as": ANYBODY if has_named_user else None,
         "http": f"{settings.port}{settings.health_path}" if settings.health_path else settings.port,
         "health": _explicit_health(settings),
         "env": env,
@@ -388,21 +381,20 @@ def _explicit_health(settings: ImageSettings) -> dict[str, Json]:
     return check | within
 
 
-def _private_redis(gate: KeyGate) -> dict[str, Json]:
+def _private_redis() -> dict[str, Json]:
     """Return a Redis container with the bundled module's image. The shared server restricts key names."""
     main = module_path(_REDIS)
     bundled = read(main, release_files()[main])[0]["containers"][_REDIS]
-    container = {
+    return {
         "image": bundled["image"],
-        "versions": can_read(gate.formats, V0_4) and bundled["versions"],
-        "sidecar": gate.allows(KeyScope.IMAGE, "sidecar"),
+        "versions": bundled["versions"],
+        "sidecar": True,
         "user": bundled["user"],
         "command": ["redis-server", "/etc/redis.conf"],
         "files": {"/etc/redis.conf": "requirepass ${queue-key:value}\nappendonly yes\n"},
         "mounts": {"/data": "queue"},
         "health": {"tcp": 6379},
     }
-    return _without_empty(container)
 
 
 def _name_directories(

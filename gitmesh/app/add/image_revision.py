@@ -15,7 +15,6 @@ from gitmesh.app.add.image_module import (
     called_services,
     command_notes,
     hide_credentials,
-    key_gate,
     mapping_notes,
     module_document,
     module_files,
@@ -91,7 +90,7 @@ class ExistingModule(Struct, frozen=True, kw_only=True):
         if replace(wanted, entrypoint=()) == current and not texts:
             return ModuleRevision()
 
-        generate = partial(module_document, self.name, application["image"], gate=key_gate(self.checkout))
+        generate = partial(module_document, self.name, application["image"])
         before = generate(current)
         obstacle = self._why_not_editable(path, with_kept_parts(before, written) == written)
         # An edited module may have requirements that no option describes.

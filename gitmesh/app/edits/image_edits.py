@@ -6,11 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from gitmesh.app.edits.assignment_draft import AssignmentDraft
 from gitmesh.app.edits.save_edits import MeshEdit
-from gitmesh.app.errors import RefusedError, UsageError
+from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.arguments import require_assignment, require_module
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.core.model.format_keys import KeyGate, KeyScope
-from gitmesh.core.model.format_versions import V0_4, formats_of, raise_release_fix
 from gitmesh.core.model.image_overrides import (
     effective_pins,
     image_owners,
@@ -22,21 +20,10 @@ from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Assignment, Mesh
 
 
-def can_override_images(checkout: Checkout) -> bool:
-    """Return whether the mesh's formats have the key `images`."""
-    named = checkout.mesh.gitmesh
-    return KeyGate(formats_of(named, checkout.record), named).allows(KeyScope.ASSIGNMENT, "images")
-
-
 def put_images(checkout: Checkout, service: Assignment, pins: Mapping[str, str]) -> dict[str, bytes]:
     """Return the change that gives containers these `TAG@DIGEST` pins. Raises CommandError."""
     if not pins:
         return {}
-    if not can_override_images(checkout):
-        fix = raise_release_fix(checkout.mesh.gitmesh, "repeat this command", V0_4)
-        raise RefusedError(
-            f"a separate image for {service.id} needs the formats of gitmesh {V0_4}\n{fix.text}", fix.command
-        )
     draft = AssignmentDraft.of(checkout, service.module, service.node)
     for name, pin in with_pins(checkout.mesh.modules[service.module], service.images, pins).items():
         if name in pins or name not in service.images:

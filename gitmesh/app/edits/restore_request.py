@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.edits.assignment_draft import AssignmentDraft
-from gitmesh.app.edits.image_edits import can_override_images, earlier_pins, put_images
+from gitmesh.app.edits.image_edits import earlier_pins, put_images
 from gitmesh.app.edits.save_edits import Changes, edit_errors
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
@@ -140,10 +140,6 @@ def copy_images(checkout: Checkout, service: Assignment, earlier: Mesh, was: Ass
         raise CommandError(
             "the restore point has images from another repository, which only the module "
             f"`{service.source_module}` can select\n{_KEEP_IMAGES}"
-        )
-    if pins and not can_override_images(checkout):
-        raise CommandError(
-            f"the restore point has other images, but several nodes run `{service.module}`\n{_KEEP_IMAGES}"
         )
     changes = put_images(checkout, service, pins)
     return {**changes, **_drop_idle_overrides(checkout.with_files(changes), service.id)}

@@ -12,7 +12,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.app.checks.edited_tags import TagHistory
-from gitmesh.app.edits.image_edits import can_override_images, put_images
+from gitmesh.app.edits.image_edits import put_images
 from gitmesh.app.edits.save_edits import edit_errors
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean, install_command
 from gitmesh.app.images.registry_logins import with_logins
@@ -130,7 +130,7 @@ def parse_tag_reference(reference: str) -> tuple[str | None, str, str | None]:
 def _single_assignment(checkout: Checkout, name: str) -> Assignment | None:
     """Return the assignment that `NAME@NODE` or an instance's name selects, or None for a module."""
     is_instance = any(each.instance_of for each in checkout.assignments_of(module_of(name)))
-    if is_instance or ("@" in name and can_override_images(checkout)):
+    if is_instance or "@" in name:
         return require_assignment(checkout, name)
     return None
 

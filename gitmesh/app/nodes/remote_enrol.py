@@ -22,8 +22,6 @@ from gitmesh.app.remote.shell_steps import ShellStep, StepCallback
 from gitmesh.app.remote.ssh import run_as_root, run_showing_errors
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import remember_host
-from gitmesh.core.model.format_keys import KeyGate, KeyScope
-from gitmesh.core.model.format_versions import formats_of
 from gitmesh.core.model.isolation import INTERFACE_ADDRESSES
 from gitmesh.core.model.mesh import Mesh, Node
 from gitmesh.core.model.remotes import KeyRole
@@ -117,22 +115,21 @@ def with_network_settings(checkout: Checkout, file: NodeFile, host: str) -> Node
     except CommandError:
         return file  # keep the enrolment
     mesh, addresses = checkout.mesh, stable_addresses(output)
-    gate = KeyGate(formats_of(mesh.gitmesh, checkout.record), mesh.gitmesh)
     file = file.drop(INTERFACE_ADDRESSES)
-    if addresses and gate.allows(KeyScope.NODE, INTERFACE_ADDRESSES):
+    if addresses:
         file = file.put({INTERFACE_ADDRESSES: addresses})
     survey = Survey(Route(host), parse_facts(output))
     for each in firewall_warnings(survey):
         warn(f"note: {each}")
-    return _with_ipv6_setting(mesh, file, survey, gate)
+    return _with_ipv6_setting(mesh, file, survey)
 
 
-def _with_ipv6_setting(mesh: Mesh, file: NodeFile, survey: Survey, gate: KeyGate) -> NodeFile:
+def _with_ipv6_setting(mesh: Mesh, file: NodeFile, survey: Survey) -> NodeFile:
     """Enable IPv6 for a new public node that has it, and disable it for a replacement that lacks it."""
     node = mesh.nodes[file.name]
     address = survey.one("ipv6")
     if node.keys is None:
-        is_possible = node.ipv6 is None and gate.allows(KeyScope.NODE, "ipv6") and not mesh.behind_proxy
+        is_possible = node.ipv6 is None and not mesh.behind_proxy
         if is_possible and should_enable_ipv6(survey, node.public, mesh.domain):
             warn(f"note: the public ports of {node.name} will also be open on IPv6, at {address}")
             return file.put({"ipv6": True})

@@ -20,7 +20,6 @@ from gitmesh.composefile.read.host_names import HostKind, HostName, host_names
 from gitmesh.composefile.read.load import Project
 from gitmesh.composefile.read.mount_index import MountIndex, ServiceMount, index_mounts
 from gitmesh.composefile.read.mounted_texts import mounted_texts
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.reference import Text
@@ -46,8 +45,6 @@ class Analysis(Struct, frozen=True, kw_only=True):
     """The module drafted by the previous import, or None."""
     domain: str | None
     timezone: str
-    release: str
-    """The release whose formats the mesh uses."""
     names: Mapping[str, str]
     """The name of each service's container or job."""
     position: Mapping[str, int]
@@ -76,11 +73,6 @@ class Analysis(Struct, frozen=True, kw_only=True):
     """The target of the route `web`, if environment variables may refer to that route."""
     run_once: tuple[str, ...] = ()
     """The services that become jobs."""
-
-    @property
-    def needs_owners(self) -> bool:
-        """Return whether directories must declare their owner, as nodes cannot read it from the image."""
-        return not can_read(self.release, V0_2)
 
     def facts(self, service: ComposeValue) -> ImageFacts | None:
         """Return the built-in facts about a service's image, or None."""
@@ -152,7 +144,6 @@ def index_project(
         before=before,
         domain=mesh.domain,
         timezone=mesh.timezone,
-        release=mesh.gitmesh or FIRST_RELEASE,
         names=MappingProxyType(names),
         position=MappingProxyType({service: index for index, service in enumerate(names)}),
         hosts=MappingProxyType(hosts),

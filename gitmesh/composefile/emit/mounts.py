@@ -32,7 +32,6 @@ from gitmesh.composefile.read.mount_kinds import MAX_COPY_BYTES, MountSource, re
 from gitmesh.composefile.read.yaml import OPEN_MERGE
 from gitmesh.composefile.secrets.file_variables import FILE_VARIABLES_KEY
 from gitmesh.core.model.database_images import database_from_image
-from gitmesh.core.model.format_versions import V0_2
 from gitmesh.core.model.image_versions import tag_of
 from gitmesh.core.model.mesh import ANYBODY, Json
 from gitmesh.core.model.paths import innermost_folder, is_at_or_below
@@ -348,12 +347,7 @@ def _needs_grant(path: str) -> bool:
 def _ownership(builder: ModuleBuilder, service: str) -> dict[str, Json]:
     """Return a directory's `owner` and `mode`, or {} if the image or existing data determines them."""
     analysis = builder.analysis
-    if analysis.project.is_running or not (
-        analysis.needs_owners or _owner_in_env(analysis, analysis.project.services[service])
-    ):
-        return {}
-    if _has_unknown_uid(analysis, service):
-        _note_upgrade_needed(builder, service)
+    if analysis.project.is_running or not _owner_in_env(analysis, analysis.project.services[service]):
         return {}
     owner = _owner_of(analysis, service)
     return {"owner": owner or "0:0", "mode": "0750" if owner else "0755"}
@@ -397,29 +391,16 @@ def _has_unknown_uid(analysis: Analysis, service: str) -> bool:
     return uid != "root" and not uid.isdecimal()
 
 
-def _note_upgrade_needed(builder: ModuleBuilder, service: str) -> None:
-    """Warn that nodes must be upgraded before they can look up the service's user ID in its image."""
-    why = (
-        f"nodes need gitmesh {V0_2} or later to look up this user's ID in the image; upgrade the nodes and "
-        "set that release in mesh.yaml"
-    )
-    builder.ledger.ask(builder.analysis.project.services[service].at, f"{service}.user", why, "gitmesh check")
-
-
 def secret_reader(builder: ModuleBuilder, service: str) -> str | None:
     """Return a service's `reads-as` value, or None if root or its `user` reads the secret files."""
     analysis = builder.analysis
     value = analysis.project.services[service]
-    if not _has_unknown_uid(analysis, service) and (
-        analysis.needs_owners or not _is_image_variant(analysis, service)
-    ):
+    if not _has_unknown_uid(analysis, service) and not _is_image_variant(analysis, service):
         owner = _owner_of(analysis, service)
         # An unknown image may start as root and switch user before it reads the files.
         was_open = bool(value.under("secrets")) and not _has_private_file(analysis, service)
-        if owner or not was_open or analysis.facts(value) is not None or analysis.needs_owners:
+        if owner or not was_open or analysis.facts(value) is not None:
             return owner
-    elif analysis.needs_owners:
-        _note_upgrade_needed(builder, service)
     builder.ledger.imported(
         value.at, f"{service}.user", "every user in the container can read its secret files"
     )

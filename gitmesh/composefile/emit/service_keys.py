@@ -18,8 +18,6 @@ from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.emit.unknown_options import ONE_PER_NODE, is_off
 from gitmesh.composefile.emit.variables import command_without_secrets, needs_shell
 from gitmesh.composefile.read.host_names import HostKind
-from gitmesh.core.model.format_keys import KEY_RELEASES, KeyScope
-from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.mesh import Json
 
 Container = dict[str, Json]
@@ -164,9 +162,6 @@ def _put_workdir(builder: ModuleBuilder, service: str, value: ComposeValue, cont
         return ""
     if UNSET in path or "$" in path:
         raise UnsupportedValueError("the path contains an unset variable; set it in `.env`")
-    since = KEY_RELEASES[KeyScope.CONTAINER]["workdir"]
-    if not can_read(analysis.release, since):
-        raise UnsupportedValueError(f"`workdir` needs `gitmesh: '{since}'` in mesh.yaml")
     container["workdir"] = path
     return "`workdir`"
 
@@ -238,13 +233,10 @@ def _put_capabilities(builder: ModuleBuilder, service: str, value: ComposeValue,
     return _request_grants(builder, service, value, "cap_add", *(f"cap:{each}" for each in names))
 
 
-def _put_groups(builder: ModuleBuilder, _part: str, value: ComposeValue, container: Container) -> str:
+def _put_groups(_builder: ModuleBuilder, _part: str, value: ComposeValue, container: Container) -> str:
     groups = list(value.map)
     if schema_problem({"groups": groups}):
         raise UnsupportedValueError("the list contains an invalid group")
-    since = KEY_RELEASES[KeyScope.CONTAINER]["groups"]
-    if not can_read(builder.analysis.release, since):
-        raise UnsupportedValueError(f"`groups` needs `gitmesh: '{since}'` in mesh.yaml")
     container["groups"] = groups
     return "`groups`"
 

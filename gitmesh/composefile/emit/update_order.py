@@ -9,8 +9,6 @@ from gitmesh.composefile.common.value import ComposeValue
 from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.core.definition.start_first import start_first_obstacles
 from gitmesh.core.model.declaration import START_FIRST
-from gitmesh.core.model.format_keys import KEY_RELEASES, KeyScope
-from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.schedule import RELEASE
 from gitmesh.repo.load.module import read_module
@@ -37,7 +35,7 @@ def put_update_orders(builder: ModuleBuilder) -> None:
             "containers": builder.containers,
             "jobs": builder.jobs | migrations,
         }
-        if why := why_stop_first(parts, name, builder.analysis.release, builder.files):
+        if why := why_stop_first(parts, name, builder.files):
             message = f"`update_config.order`: the old container stops first, because {why}"
             builder.ledger.left_out(at, about, message)
         else:
@@ -58,13 +56,10 @@ def _migrations_of(builder: ModuleBuilder, service: ComposeValue) -> Iterator[st
 
 
 def why_stop_first(
-    parts: Mapping[str, Json], name: str, release: str, files: Mapping[str, bytes] | None = None
+    parts: Mapping[str, Json], name: str, files: Mapping[str, bytes] | None = None
 ) -> str | None:
-    """Return why a drafted container cannot start first in a mesh of `release`, or None if it can."""
+    """Return why a drafted container cannot start first, or None if it can."""
     module, _ = read_module("modules/draft/module.yaml", {"module": "draft", **parts}, files or {})
     if obstacle := next(start_first_obstacles(module, module.containers[name]), None):
         return f"{obstacle.cause}; to use `update: {START_FIRST}`, {obstacle.fix}"
-    since = KEY_RELEASES[KeyScope.CONTAINER]["update"]
-    if not can_read(release, since):
-        return f"`update` needs `gitmesh: '{since}'` in mesh.yaml"
     return None

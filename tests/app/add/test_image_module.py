@@ -3,15 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from gitmesh import __version__
 from gitmesh.app.add.image_module import command_notes, module_document, written_settings
 from gitmesh.app.add.image_reference import default_service_name, parse_image, split_node
 from gitmesh.app.add.image_request import BackingService, ImageOptions
 from gitmesh.app.add.image_settings import check_options, decide_settings, revise_settings
 from gitmesh.app.errors import UsageError
 from gitmesh.composefile.emit.module_yaml import format_document
-from gitmesh.core.model.format_keys import KeyGate
-from gitmesh.core.model.format_versions import V0_3, V0_4
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.resolver import resolve
@@ -19,28 +16,25 @@ from gitmesh.images.registry import RemoteImage
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.load.module import read_module
 from gitmesh.repo.yaml.document import read
-from tests.formats import CURRENT_FORMAT, CURRENT_RELEASE
 from tests.template import TEMPLATE
 
 DIGEST = f"sha256:{'a' * 64}"
 IMAGE = f"ghcr.io/example/shop:1@{DIGEST}"
 
 
-def document(ports=(3000,), config=None, release=CURRENT_RELEASE, **options):
+def document(ports=(3000,), config=None, **options):
     seen = RemoteImage(digest=DIGEST, ports=ports, config=config or {})
     check_options(options := ImageOptions(**options))
-    return module_document(
-        "shop", IMAGE, decide_settings(IMAGE, seen, options, None), KeyGate(release, release)
-    )
+    return module_document("shop", IMAGE, decide_settings(IMAGE, seen, options, None))
 
 
 def web(*arguments, **options):
     return document(*arguments, **options)["containers"]["web"]
 
 
-def refusals(module, release):
+def refusals(module):
     files = {
-        "mesh.yaml": (TEMPLATE / "mesh.yaml").read_bytes().replace(__version__.encode(), release.encode()),
+        "mesh.yaml": (TEMPLATE / "mesh.yaml").read_bytes(),
         "nodes/athens.yaml": (TEMPLATE / "nodes/athens.yaml").read_bytes(),
         "assignments/athens/shop.yaml": b"",
         "modules/shop/module.yaml": format_document(module),
@@ -194,7 +188,7 @@ def test_module_reads_back_as_its_options(options):
     config = {"Entrypoint": ["/bin/node"], "Cmd": ["a.js"], "Volumes": {"/srv": {}}, "Healthcheck": check}
     module = document(config=config, **options)
     settings = written_settings(module, next(iter(module["containers"])))
-    assert module_document("shop", IMAGE, settings, KeyGate(CURRENT_FORMAT, CURRENT_RELEASE)) == module
+    assert module_document("shop", IMAGE, settings) == module
     for seen in (RemoteImage(digest=""), RemoteImage(digest=DIGEST, config=config)):
         assert replace(revise_settings(settings, ImageOptions(**options), seen), entrypoint=()) == settings
 
@@ -219,15 +213,14 @@ def test_invalid_options_are_refused(options):
         check_options(ImageOptions(**options))
 
 
-@pytest.mark.parametrize("release", [V0_3, V0_4, CURRENT_RELEASE])
-def test_module_fits_the_release_of_the_mesh(release):
+def test_module_with_backing_services_resolves():
     backing = [each for each in BackingService if each not in ("mariadb", "queue")]
-    assert not refusals(document(release=release, backing=backing, workers=["work"], user="node"), release)
+    assert not refusals(document(backing=backing, workers=["work"], user="node"))
 
 
-def test_job_with_its_own_entrypoint_needs_the_newest_release():
+def test_job_with_its_own_entrypoint_resolves():
     module = document(config={"Entrypoint": ["node", "a.js"]}, release_command="node b.js")
-    assert (refusals(module, V0_4), refusals(module, CURRENT_RELEASE)) == ({Code.RELEASE_NEEDED}, set())
+    assert not refusals(module)
 
 
 @pytest.mark.parametrize(
@@ -241,7 +234,7 @@ def test_job_with_its_own_entrypoint_needs_the_newest_release():
 )
 def test_release_command_can_migrate_a_database_in_a_volume(volumes, backing, event):
     module = document(volumes=volumes, backing=backing, release_command="migrate", workers=["work"])
-    assert module["jobs"]["release"]["at"] == event and not refusals(module, CURRENT_RELEASE)
+    assert module["jobs"]["release"]["at"] == event and not refusals(module)
 
 
 @pytest.mark.parametrize(

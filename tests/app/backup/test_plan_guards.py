@@ -143,9 +143,8 @@ def test_a_returning_service_replaces_what_each_former_node_knew(monkeypatch):
     )
 
 
-@pytest.mark.parametrize(("pins", "can_override"), [(None, True), ({"app": "1.0"}, False)])
-def test_data_is_not_restored_for_images_that_cannot_be_selected(monkeypatch, pins, can_override):
-    stub(monkeypatch, restore_request, earlier_pins=pins, can_override_images=can_override)
+def test_data_is_not_restored_for_images_that_cannot_be_selected(monkeypatch):
+    stub(monkeypatch, restore_request, earlier_pins=None)
     with pytest.raises(CommandError):
         restore_request.copy_images(Mock(), Mock(), Mock(), Mock())
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.app.add.image_module import key_gate, module_document, module_files, written_settings
+from gitmesh.app.add.image_module import module_document, module_files, written_settings
 from gitmesh.app.add.image_request import ImageOptions
 from gitmesh.app.add.image_revision import ExistingModule
 from gitmesh.app.checks.mesh_warnings import mesh_warnings
@@ -197,7 +197,7 @@ def test_vendored_caller_follows_through_an_override(tmp_path):
 def test_image_options_still_revise_a_caller_after_the_rename():
     checkout, image = valid_mesh(), f"ghcr.io/example/shop:1@sha256:{'1' * 64}"
     settings = written_settings(caller(name="shop"), "web")
-    document = module_document("shop", image, replace(settings, mapped={}), key_gate(checkout))
+    document = module_document("shop", image, replace(settings, mapped={}))
     write({path: blob.decode() for path, blob in module_files(checkout, document).items()})
     deploy()
     rename_api()
