@@ -28,6 +28,7 @@ from gitmesh.deploy.pending import RESOLVER_SPEC, same_content
 from gitmesh.deploy.remote_state import Origin, newest_root, without_later_roots
 from gitmesh.deploy.replay import replay_record
 from gitmesh.deploy.resolve_commit import resolve_commit
+from gitmesh.repo.conversions.releases import is_old_format
 from gitmesh.repo.git.log import main_line
 from gitmesh.repo.git.objects import parents_of, read_file, read_files
 from gitmesh.repo.git.transport import RepoError, fetch
@@ -57,7 +58,8 @@ class AuditResult(Struct, frozen=True):
     head: Head
     signers: tuple[VerifyingKey, ...]
     people: People
-    differs: tuple[str, ...]
+    differs: tuple[str, ...] | None
+    """None for a deploy in an old format, which this release cannot rebuild."""
     own_record: bool = False
 
 
@@ -83,9 +85,11 @@ def audit(origin: Origin, number: int = NEWEST) -> AuditResult:
         signers = signed_by(files["approval.json"], DocumentKind.APPROVAL, keys)
         approved_record(files, head)
         record, own = input_record(origin, deploy_commit, head, files)
-        differs = _find_mismatches(
-            origin, deploy_commit, head, files=files, record=record, roots=remote_state.roots
-        )
+        differs = None
+        if not is_old_format(head.deploy.formats):
+            differs = _find_mismatches(
+                origin, deploy_commit, head, files=files, record=record, roots=remote_state.roots
+            )
         people = People.read(open_tree(origin.cache, head.approval.source.commit).files)
         people = People({**people.keys, CONTROLLER: head.trusted.root.roles.deployer.keys})
         return AuditResult(head, signers, people, differs, own)

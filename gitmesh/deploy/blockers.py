@@ -1,6 +1,6 @@
 """Reasons why a commit that resolves cannot be approved yet.
 
-A revoked party would receive secrets (G14), the trust root lacks the required vault, or nodes are not ready.
+A revoked party would receive secrets (G14), the trust root lacks the vault, or the mesh is not upgraded.
 """
 
 from __future__ import annotations
@@ -10,24 +10,26 @@ from collections.abc import Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import FIRST_RELEASE
+from gitmesh.core.model.format_versions import FORMAT
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.seats import awaits_root
 from gitmesh.deploy.commit_refusals import hidden_revocations, unsigned_role_moves
-from gitmesh.deploy.content import approved_slice, bound_files
+from gitmesh.deploy.content import approved_slice
 from gitmesh.deploy.irreversible import describe_readmission, readmission_hint, readmitted_nodes
 from gitmesh.deploy.oversized import SHRINK_HINT, describe_oversized
 from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.deploy.reports import outdated_nodes
 from gitmesh.deploy.revocations import is_new_vault_revoked
-from gitmesh.repo.git.lazy_files import entries_of
+from gitmesh.repo.conversions.old_meshes import MeshFiles, is_maintenance, upgrade_refusal
+from gitmesh.repo.conversions.releases import is_old_format, is_old_mesh, names_old_release
 from gitmesh.repo.git.transport import DamagedRepoError, RepoError
 from gitmesh.trust.documents import Root
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.succession import PENDING_ROOT_PATH, read_pending_root
 
 SIGN_ROOT_COMMAND = "gitmesh trust sign --key FILE"
+UPGRADE_COMMAND = "gitmesh upgrade"
 SET_VAULT_COMMAND = "gitmesh trust vault --node NODE --public FILE --key FILE"
 
 
@@ -49,25 +51,26 @@ def find_blocker(state: RemoteState) -> Blocker | None:
     return (
         Blocker(unsigned, SIGN_ROOT_COMMAND)
         if unsigned
-        else _readmission_blocker(state) or _lost_vault_blocker(state) or _commit_blocker(state)
+        else _readmission_blocker(state)
+        or _lost_vault_blocker(state)
+        or _commit_blocker(state)
+        or _old_mesh_blocker(state)
     )
 
 
-def find_reader_blocker(
-    origin: Origin, state: RemoteState, formats: str, files: Mapping[str, bytes]
-) -> Blocker | None:
-    """Return a blocker if `files` are too large or their `formats` too new for the nodes, otherwise None.
+def find_reader_blocker(origin: Origin, state: RemoteState, files: Mapping[str, bytes]) -> Blocker | None:
+    """Return a blocker if `files` are too large, or would change the format before the nodes can read it.
 
-    Formats are not checked for files that are already deployed. Raises `DamagedRepoError`.
+    Raises `DamagedRepoError`.
     """
     if oversized := describe_oversized(files):
         return Blocker(oversized, SHRINK_HINT, refused=True)
-    if (
-        formats == FIRST_RELEASE
-        or entries_of(bound_files(files)).items() <= entries_of(state.seen.files).items()
-    ):
+    if not files or state.head is None or not is_old_format(state.head.deploy.formats):
         return None
-    return _outdated_nodes_blocker(origin, state, formats)
+    # A recovery cannot wait, because nodes report anew only once they have its deployment.
+    old, new = state.head.trusted.root.roles, state.trusted.root.roles
+    is_recovery = not names_old_release(state.mesh) and (old.vault, old.deployer) != (new.vault, new.deployer)
+    return None if is_recovery else _outdated_nodes_blocker(origin, state)
 
 
 def find_approval_blocker(
@@ -83,7 +86,7 @@ def find_approval_blocker(
     # unsigned, so it must not undo a revocation that operators have signed.
     revoked = {name: each for name, each in state.mesh.nodes.items() if each.state == "revoked"}
     state = replace(state, mesh=replace(state.mesh, nodes={**tip.nodes, **revoked}))
-    blocker = find_reader_blocker(origin, state, resolution.formats, files)
+    blocker = find_reader_blocker(origin, state, files)
     if blocker is None:
         return None
     message = (
@@ -93,28 +96,36 @@ def find_approval_blocker(
     return replace(blocker, message=message)
 
 
-def _outdated_nodes_blocker(origin: Origin, state: RemoteState, formats: str) -> Blocker | None:
-    """Return a blocker if nodes cannot read `formats`, or cannot be checked before a format change."""
+def _outdated_nodes_blocker(origin: Origin, state: RemoteState) -> Blocker | None:
+    """Return a blocker if nodes cannot read this release's format, or their versions are unknown."""
     try:
-        behind = outdated_nodes(origin, state, formats)
+        behind = outdated_nodes(origin, state)
     except DamagedRepoError:
         raise
     except RepoError as error:
-        if formats == state.record.formats:
-            return None  # treat every node as not reporting
-        message = (
-            f"mesh.yaml specifies gitmesh {formats}, but the nodes' versions cannot be read: {error.message}"
-        )
+        message = f"this deploy changes the format, but the nodes' versions cannot be read: {error.message}"
         return Blocker(message, error.command or "gitmesh deploy", refused=True)
     if not behind:
         return None
     clients = ", ".join(f"{node} runs {client}" for node, client in sorted(behind.items()))
-    return Blocker(
-        f"mesh.yaml specifies gitmesh {formats}, but {clients}, which cannot read this deploy; upgrade "
-        "gitmesh on each listed node, or pause the node until it is upgraded",
-        f"gitmesh node pause {min(behind)} --reason old --until DAY",
-        refused=True,
-    )
+    message = f"this deploy needs gitmesh {FORMAT}, but {clients}; upgrade or pause each listed node"
+    return Blocker(message, UPGRADE_COMMAND, refused=True)
+
+
+def _old_mesh_blocker(state: RemoteState) -> Blocker | None:
+    """Return a blocker unless an old mesh has a change to deploy that cannot wait for its upgrade."""
+    if state.head is None or not is_old_mesh(state.mesh, state.record):
+        return None
+    try:
+        deployed = state.at_commit(state.head.approval.source.commit, state.record)
+    except RepoError:  # main was rewritten
+        return Blocker(upgrade_refusal(state.mesh).message, UPGRADE_COMMAND, refused=True)
+    before, after = (MeshFiles(each.tree.files, each.mesh, each.refused) for each in (deployed, state))
+    if not is_maintenance(before, after, state.record):
+        return Blocker(upgrade_refusal(state.mesh).message, UPGRADE_COMMAND, refused=True)
+    if before.files == after.files and is_old_format(state.head.deploy.formats):
+        return Blocker("the deployment has an old format, so it is only renewed", UPGRADE_COMMAND)
+    return None
 
 
 def pending_root_in(state: RemoteState) -> Root | None:

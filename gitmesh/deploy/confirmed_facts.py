@@ -18,7 +18,6 @@ from gitmesh.core.data.removed_backups import backup_purges
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.backup import RemovedState, saved_fact
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.upgrade_attempts import upgrade_images
@@ -128,8 +127,6 @@ def _has_not_started(report: Report | None, head: Head, assignment: str) -> bool
 
 def _pending_purges(record: Record) -> dict[str, str]:
     """Map the id of each pending purge to the node that must confirm the deletion."""
-    if not can_read(record.formats or FIRST_RELEASE, V0_2):
-        return {}
     vault = node_of(record.holders.get("mesh-vault", ""))
     backups = dict.fromkeys(backup_purges(record, RemovedState.PURGING), vault)
     return backups | {id_: each.node for id_, each in record.purging.items() if not each.gone}
@@ -184,7 +181,5 @@ def _next_issue_time(origin: Origin, remote_state: RemoteState, head: Head, last
     if last_issued <= origin.now + root.limits.deploy_max_age or others > origin.now + REPORT_TIMEOUT:
         return max(origin.now, last_issued)
     node_reports = fetch_verified_reports(origin, remote_state, head, active_nodes(remote_state))
-    recent = [each for each in node_reports if abs(origin.now - each.issued) < REPORT_TIMEOUT]
-    # Older releases reject a deploy that is dated before the previous one.
-    agreed = recent and all(can_read(each.client, V0_2) for each in recent)
+    agreed = any(abs(origin.now - each.issued) < REPORT_TIMEOUT for each in node_reports)
     return origin.now if agreed else last_issued

@@ -8,7 +8,7 @@ from contextlib import suppress
 from msgspec import DecodeError, Struct, json
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import can_read
+from gitmesh.core.model.format_versions import FORMAT, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.service_outcomes import MAX_OUTCOMES, ConfigResult
 from gitmesh.deploy.remote_state import Origin, RemoteState
@@ -119,8 +119,8 @@ def _fetch_mailbox_refs(origin: Origin, remote_state: RemoteState, refs: Sequenc
     return fetch(origin.cache, url, refs, access=origin.access)
 
 
-def outdated_nodes(origin: Origin, remote_state: RemoteState, formats: str) -> dict[str, str]:
-    """Map each node that cannot read `formats` to the release that it runs. Raises `RepoError`.
+def outdated_nodes(origin: Origin, remote_state: RemoteState) -> dict[str, str]:
+    """Map each node that cannot read this release's format to the release that it runs. Raises `RepoError`.
 
     Nodes that are paused or have not reported for a day are omitted: they keep their deployment and report
     the problem when they return. Machines that main replaces are also omitted.
@@ -134,7 +134,7 @@ def outdated_nodes(origin: Origin, remote_state: RemoteState, formats: str) -> d
         if node.keys and (node.pause.ends <= origin.now if node.pause else node.state == "active")
     }
     old = fetch_verified_reports(
-        origin, remote_state, head, epochs, lambda each: not can_read(each.client, formats)
+        origin, remote_state, head, epochs, lambda each: not can_read(each.client, FORMAT)
     )
     return {
         each.node: each.client

@@ -16,7 +16,7 @@ from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.rollout import ModuleRollout
 from gitmesh.core.model.schedule import seconds
 from gitmesh.core.plan.service_changes import Snapshot
-from gitmesh.core.plan.stages import Deployed, has_stages, may_have_rollouts, plan_stages
+from gitmesh.core.plan.stages import Deployed, may_have_rollouts, plan_stages
 from gitmesh.deploy.content import unverified_record
 from gitmesh.deploy.remote_state import RemoteState
 from gitmesh.deploy.snapshots import read_deployed
@@ -34,11 +34,11 @@ def continue_rollout(state: RemoteState) -> Rollout | None:
     """Return the deployed rollout after its due steps, ignoring main, which may be invalid or unapproved."""
     if state.head is None or (rollout := state.head.deploy.rollout) is None:
         return None
+    if not rollout.stages:  # old nodes read only its present form, so it continues after the upgrade
+        return rollout
     before = decode_rollouts(rollout, state.record.assignments)
     after = _advance(before, state.reports)
-    return (
-        rollout if after == before else encode_rollouts(after, rollout.healthy, staged=bool(rollout.stages))
-    )
+    return rollout if after == before else encode_rollouts(after, rollout.healthy)
 
 
 def plan_rollout(state: RemoteState, files: Mapping[str, bytes]) -> Rollout | None:
@@ -62,9 +62,8 @@ def plan_rollout(state: RemoteState, files: Mapping[str, bytes]) -> Rollout | No
 
     new = Snapshot(assignments, cache(lambda: unverified_record(files)))
     rollouts = _advance(plan_stages(mesh, deployed, new, changed, state.next_deploy).rollouts, state.reports)
-    staged = bool(rollouts) and has_stages(new.record().formats)
     healthy = seconds(mesh.rollout.healthy) if mesh.rollout else _UNUSED_PERIOD
-    return encode_rollouts(rollouts, healthy, staged=staged)
+    return encode_rollouts(rollouts, healthy)
 
 
 def finished_rollouts(state: RemoteState, following: Rollout | None) -> dict[str, ModuleRollout]:

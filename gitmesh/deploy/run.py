@@ -18,12 +18,14 @@ from msgspec.structs import replace
 from gitmesh.core.data.receipts import receipts_among
 from gitmesh.core.data.removed_backups import backup_purges
 from gitmesh.core.model.backup import RemovedState
+from gitmesh.core.model.format_versions import FORMAT
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.model.rollout import ModuleRollout
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.blockers import (
     SIGN_ROOT_COMMAND,
+    UPGRADE_COMMAND,
     Blocker,
     find_approval_blocker,
     find_blocker,
@@ -31,7 +33,7 @@ from gitmesh.deploy.blockers import (
     pending_root_in,
 )
 from gitmesh.deploy.confirmed_facts import revertible_upgrades, with_reports
-from gitmesh.deploy.content import RECORD_PATH, SIGNED_PATHS, announced_formats, approved_files, bound_files
+from gitmesh.deploy.content import RECORD_PATH, SIGNED_PATHS, approved_files, bound_files
 from gitmesh.deploy.incremental import update_deploy_files
 from gitmesh.deploy.oversized import SHRINK_HINT, describe_oversized
 from gitmesh.deploy.pending import ApprovalQueue, build_approval, fetch_pending, same_content
@@ -175,7 +177,7 @@ class Controller(Struct, frozen=True):
         if not (refusals or blocker):
             build = partial(self._build_files, remote_state)
             files, refusals = compose_or_refuse(resolution, remote_state.tree.files, build)
-        by_nodes = find_reader_blocker(self._remote, remote_state, resolution.formats, files)
+        by_nodes = find_reader_blocker(self._remote, remote_state, files)
         if by_nodes:
             blocker, files = by_nodes, {}
         result = DeployResult(
@@ -463,7 +465,8 @@ class Controller(Struct, frozen=True):
         if not self.restored:
             check_not_behind(self._remote, remote_state)
         root = remote_state.trusted.root
-        named = _mark_of(approval)
+        named, head = _mark_of(approval), remote_state.head
+        is_renewal = entries_of(files).items() <= entries_of(remote_state.seen.files).items()
         deploy = Deploy(
             mesh=root.mesh,
             issued=remote_state.time,
@@ -475,12 +478,11 @@ class Controller(Struct, frozen=True):
             expires=remote_state.time + min(DEPLOY_LIFE, root.limits.deploy_max_age),
             rollout=rollout,
             confirmed=(remote_state.confirmed or None) if _same_record(remote_state, files) else None,
-            formats=announced_formats(files),
+            formats=head.deploy.formats if head and is_renewal else FORMAT,
         )
         documents = {"approval.json": blob, "deploy.json": sign_document(deploy, [self.key])}
         complete = merge_files(files, remote_state.roots, documents)
         # An oversized deploy of an earlier release is still renewed, or it would expire on every node.
-        is_renewal = entries_of(files).items() <= entries_of(remote_state.seen.files).items()
         if oversized := describe_oversized(documents if is_renewal else complete):
             raise RepoError(oversized, SHRINK_HINT)
         if remote_state.head is not None:
@@ -529,8 +531,8 @@ def _mark_of(document: Approval | Deploy) -> HighWaterMark:
 def _main_blocker(remote_state: RemoteState) -> Blocker | None:
     """Return the trust problem that blocks approval of main, naming main's commit, or None."""
     found = find_blocker(remote_state)
-    if found is None:
-        return None
+    if found is None or (found.command == UPGRADE_COMMAND and not found.refused):
+        return found
     return replace(found, message=f"commit {remote_state.commit[:12]} on main is blocked: {found.message}")
 
 

@@ -10,15 +10,13 @@ from gitmesh.core.model.rollout import ModuleRollout, Stage
 from gitmesh.trust.documents import ModuleStages, Rollout
 
 
-def encode_rollouts(rollouts: Mapping[str, ModuleRollout], healthy: int, *, staged: bool) -> Rollout | None:
-    """Return the published form. Without `staged`, use that of 0.1.0, whose modules share one first stage."""
+def encode_rollouts(rollouts: Mapping[str, ModuleRollout], healthy: int) -> Rollout | None:
+    """Return the published form."""
     if not rollouts:
         return None
     modules = {module: each.since for module, each in rollouts.items()}
     reached = {node for each in rollouts.values() for node in each.reached}
     first = tuple(sorted(reached))
-    if not staged:
-        return Rollout(first, healthy, modules)
     others = tuple(sorted({node for each in rollouts.values() for node in each.held} - reached))
     stages = {}
     for module, each in rollouts.items():

@@ -16,6 +16,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.model.frozen_text import needs_vault_recovery
+from gitmesh.repo.conversions.releases import is_old_format
 from gitmesh.repo.git.transport import Access, RepoError
 from gitmesh.trust.counters import Counters, follows_restore
 from gitmesh.trust.documents import WHOLE_REF, Root
@@ -62,6 +63,7 @@ from gitmesh.vault.store import RECOVER, STATE, Store, StoredValue
 from gitmesh.vault.store_update import StoreUpdate
 
 _RECOVERY_HINT = "see `gitmesh help recover-vault`"
+_AWAITS_UPGRADE = "the vault creates and rotates no secrets until you run `gitmesh upgrade`"
 _OVERTAKEN = "a newer deploy was published during this pull; the vault will process it in the next pull"
 
 
@@ -180,6 +182,8 @@ class Vault(Struct, frozen=True):
             store_locations(self.root_folder, files),
             head.trusted.root.roles.vault.node,
         )
+        if is_old_format(head.deploy.formats):  # old nodes cannot read what this release publishes
+            return VaultResult({node: load_sealed(place, node)} if place else {}, [], [_AWAITS_UPGRADE])
         if old_location is not None and (old_location / STATE).exists():
             # The store is not lost. A store recovered here would later be overwritten by the older one.
             raise FileNotFoundError(

@@ -15,6 +15,7 @@ from gitmesh.app.log import warn
 from gitmesh.app.workspace.behind_main import merge_with_deployed
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.clone_layout import warn_about_layout
+from gitmesh.app.workspace.old_mesh import old_mesh_refusals
 from gitmesh.core.model.refusal import Refusal, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.size_estimate import may_be_oversized
@@ -45,6 +46,7 @@ def check_checkout(checkout: Checkout, *, signs_root: bool = False) -> CheckedMe
     `signs_root` skips the comparison with the deployed keys, for a draft that still lacks its trust root.
     """
     resolution, refusals = checkout.resolve()
+    refusals = old_mesh_refusals(checkout) or refusals
     if not (refusals or signs_root):
         refusals = irreversible_refusals(checkout, merged=bool(checkout.on_branch))
     if not refusals and may_be_oversized(resolution, checkout.files):

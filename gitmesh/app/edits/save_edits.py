@@ -29,6 +29,7 @@ from gitmesh.app.workspace.deploy_hints import publish_command
 from gitmesh.app.workspace.git_advice import fetch_command
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
+from gitmesh.app.workspace.old_mesh import require_permitted_edit
 from gitmesh.core.model.condition import MAIN
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.record import EMPTY
@@ -74,7 +75,11 @@ def is_dry_run() -> bool:
 
 
 def stop_if_dry_run(checkout: Checkout, changes: Changes, notes: Sequence[str] = ()) -> None:
-    """End a dry run. Writing and publishing call this; so must a command that has an effect before them."""
+    """Refuse what an old mesh does not take, and end a dry run.
+
+    Writing and publishing call this; so must a command that has an effect before them.
+    """
+    require_permitted_edit(checkout, changes)
     if is_dry_run():
         raise DryRunError(checkout, changes, notes)
 

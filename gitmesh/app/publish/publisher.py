@@ -28,6 +28,7 @@ from gitmesh.app.workspace.git_advice import require_current_history
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
 from gitmesh.fsops import RootDir
+from gitmesh.repo.conversions.releases import names_old_release
 from gitmesh.repo.git.approved_commit import approved_commit, fetch_deployed
 from gitmesh.text.program_errors import compile_phrases
 
@@ -92,7 +93,7 @@ def reviewing(reviewer: Reviewer) -> Iterator[None]:
 
 def review_change(base: Base, change: MeshChange) -> MeshChange:
     """End a dry run, or have the change reviewed. Call this before any effect that precedes `publish`."""
-    if is_dry_run():
+    if is_dry_run() or names_old_release(open_settings(base.clone.folder).mesh):
         stop_if_dry_run(*as_edit(base, change))
     reviewer = _reviewer.get(None)
     if reviewer is None or change.is_reviewed or _is_on_origin(base, change):

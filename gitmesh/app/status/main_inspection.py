@@ -142,7 +142,7 @@ def main_conditions(
     if not (agenda.all if agenda else published != {**files, **main.roots}):
         return []
     with origin.lock():
-        hold = find_reader_blocker(origin, main, resolution.formats, files)
+        hold = find_reader_blocker(origin, main, files)
         for first in agenda.pending[:1] if agenda else ():
             hold = hold or find_approval_blocker(
                 origin, main.mesh, first.state, first.resolution, first.files

@@ -46,7 +46,8 @@ def audit(
     Rebuilds the deployment from the approved commit and the previous deployment's record, and compares every
     file. Signatures are verified against the trust roots on main.
 
-    Exit codes: 0 the deployment matches; 3 it differs or its signatures are invalid; 1 it could not be read.
+    Exit codes: 0 the deployment matches; 3 it differs or its signatures are invalid; 1 it could not be read,
+    or has a format that this release cannot rebuild.
     """
     if deploy != "newest" and not (deploy.isascii() and deploy.isdigit() and int(deploy) > 0):
         raise UsageError(f"`{deploy}` is not a deploy number", "gitmesh audit newest")
@@ -65,8 +66,8 @@ def audit(
     else:
         for line in _result_lines(result):
             click.echo(line)
-    if result.differs:
-        sys.exit(3)
+    if result.differs != ():
+        sys.exit(3 if result.differs else 1)
 
 
 def _result_lines(result: AuditResult) -> Iterator[str]:
@@ -74,6 +75,11 @@ def _result_lines(result: AuditResult) -> Iterator[str]:
     source = head.approval.source.commit
     yield f"deploy {head.deploy.seq}: approval {head.approval.seq} of commit {source}"
     yield f"signed by {describe_keys(result.signers, result.people)} (trust root {head.trusted.root.version})"
+    if result.differs is None:
+        yield "the signatures and the chain of deploys are valid, but the files were not compared"
+        yield "  this deploy has an old format, which only the release that published it can rebuild"
+        yield "  to publish the current format, run: gitmesh upgrade"
+        return
     if result.own_record:
         yield "the previous deploy is no longer stored, so this deploy was rebuilt with its own record"
     if not result.differs:
@@ -87,12 +93,13 @@ def _result_json(result: AuditResult) -> dict[str, Json]:
     head = result.head
     return {
         "v": 1,
-        "matches": not result.differs,
+        "matches": result.differs == (),
+        "rebuilt": result.differs is not None,
         "deploy": head.deploy.seq,
         "approval": head.approval.seq,
         "commit": head.approval.source.commit,
         "root": head.trusted.root.version,
         "signed": key_ids(result.signers),
         "record": "own" if result.own_record else "before",
-        "differs": list(result.differs),
+        "differs": list(result.differs or ()),
     }

@@ -17,7 +17,11 @@ def predates(named: str | None, release: str) -> bool:
 
 def is_old_mesh(mesh: Mesh, record: Record) -> bool:
     """Return whether the mesh is deployed, and names a release before the previous one."""
-    return predates(mesh.gitmesh, _PREVIOUS_RELEASE) and record != EMPTY
+    return names_old_release(mesh) and record != EMPTY
+
+
+def names_old_release(mesh: Mesh) -> bool:
+    return predates(mesh.gitmesh, _PREVIOUS_RELEASE) and "mesh.yaml" not in mesh.broken
 
 
 def is_old_format(formats: str | None) -> bool:

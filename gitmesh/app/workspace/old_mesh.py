@@ -1,0 +1,53 @@
+"""Refuse the changes that an old mesh takes only after `gitmesh upgrade`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from gitmesh.app.errors import RefusedError
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.local_git import git_output
+from gitmesh.core.model.refusal import Refusal
+from gitmesh.repo.conversions.old_meshes import MeshFiles, is_maintenance, removes_obstacle, upgrade_refusal
+from gitmesh.repo.conversions.releases import is_old_mesh
+
+
+class UpgradeNeededError(RefusedError):
+    """The mesh is too old for the change."""
+
+    def __init__(self, checkout: Checkout) -> None:
+        refusal = upgrade_refusal(checkout.mesh)
+        super().__init__(f"{refusal.message} [{refusal.code}]", refusal.answers[0].command)
+
+
+def require_upgraded(checkout: Checkout) -> None:
+    """Raise `UpgradeNeededError` if the mesh is old."""
+    if _is_old(checkout):
+        raise UpgradeNeededError(checkout)
+
+
+def require_permitted_edit(checkout: Checkout, changes: Mapping[str, bytes | None]) -> None:
+    """Raise `UpgradeNeededError` if the mesh is old and does not take `changes`."""
+    if _is_old(checkout) and _needs_upgrade(checkout, checkout.with_files(changes)):
+        raise UpgradeNeededError(checkout)
+
+
+def old_mesh_refusals(checkout: Checkout) -> tuple[Refusal, ...]:
+    """Refuse what the checkout changes in origin's main, if an old mesh does not take it."""
+    if not _is_old(checkout):
+        return ()
+    fork = git_output(checkout.folder, "merge-base", checkout.commit or "HEAD", "origin/main")
+    base = (None if checkout.on_branch else fork) or checkout.deployed_commit()
+    before = open_mesh(checkout.folder, base, like=checkout)
+    return (upgrade_refusal(checkout.mesh),) if _needs_upgrade(before, checkout) else ()
+
+
+def _is_old(checkout: Checkout) -> bool:
+    return is_old_mesh(checkout.mesh, checkout.record)
+
+
+def _needs_upgrade(before: Checkout, after: Checkout) -> bool:
+    old, new = (MeshFiles(each.files, each.mesh, each.refused) for each in (before, after))
+    return _is_old(after) and not (
+        is_maintenance(old, new, after.record) or removes_obstacle(old, new, after.record)
+    )
