@@ -28,12 +28,13 @@ from gitmesh.repo.git.transport import Update, init_bare, push
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
-from gitmesh.trust.declaration_bytes import declaration_blob, read_declaration
+from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.document_bytes import read_slice, unsigned_bytes
 from gitmesh.trust.documents import Confirm, Root
 from gitmesh.trust.keys import SigningKey, raw_sealing_key, read_key
 from tests.template import TEMPLATE, fit_modules_to_release
 from tests.trust.confirms import seal_confirms
+from tests.whole_documents import declaration_blob
 
 NOW = 1_800_000_000
 """The initial Unix time of a world."""

@@ -12,17 +12,17 @@ from msgspec import Struct, json
 
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.model import size_limits
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, V0_4, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.network import NETWORK_PATH
 from gitmesh.core.model.record import Record, from_json, to_json
 from gitmesh.core.resolve.old_record import complete_record, is_supplement, supplement_paths
 from gitmesh.repo.git.lazy_files import filter_files
 from gitmesh.trust import canonical
 from gitmesh.trust.declaration_bytes import declaration_files, network_blob
-from gitmesh.trust.document_bytes import read_shard, slice_files, unsigned_bytes
+from gitmesh.trust.document_bytes import read_shard, unsigned_bytes
 from gitmesh.trust.documents import Approval, Slice, shard_of
 from gitmesh.trust.errors import VerificationError, VerificationReason
-from gitmesh.trust.parts import DECLARATION, SLICE, Layout, verified_parts
+from gitmesh.trust.parts import DECLARATION, SLICE, Layout, split_document, verified_parts
 from gitmesh.trust.verify import Head, open_record, open_slice, open_slice_among, verified_network
 
 if TYPE_CHECKING:
@@ -50,13 +50,13 @@ def build_node_files(
     from gitmesh.core.declare.declarations import build_declarations
     from gitmesh.deploy.slices import build_slices
 
-    declarations, formats = build_declarations(resolution), resolution.formats
+    declarations = build_declarations(resolution)
     found: dict[str, bytes] = {}
     for name, declaration in declarations.items():
-        found |= _in_node_folder(name, declaration_files(declaration, formats, kept(name, DECLARATION)))
+        found |= _in_node_folder(name, declaration_files(declaration, kept(name, DECLARATION)))
     declared = {name: found[f"nodes/{name}/declaration.json"] for name in declarations}
     for name, slice_ in build_slices(resolution, declarations, declared).items():
-        found |= _in_node_folder(name, slice_files(slice_, formats, kept(name, SLICE)))
+        found |= _in_node_folder(name, split_document(SLICE, slice_, kept(name, SLICE)))
     return found
 
 
@@ -67,11 +67,9 @@ def build_shared_files(
     from gitmesh.core.declare.network import published_network
     from gitmesh.deploy.slices import build_shards
 
-    mesh, found = resolution.mesh, {}
-    if can_read(resolution.formats, V0_3):
-        found[NETWORK_PATH] = network_blob(published_network(resolution))
+    mesh, found = resolution.mesh, {NETWORK_PATH: network_blob(published_network(resolution))}
     slices = {name: node_files[f"nodes/{name}/slice.json"] for name, node in mesh.nodes.items() if node.keys}
-    shards = build_shards(slices, found.get(NETWORK_PATH))
+    shards = build_shards(slices, found[NETWORK_PATH])
     found |= {f"{_SHARD}{name}.json": unsigned_bytes(each) for name, each in shards.items()}
     handed = map(_handed_path, _handed_names(node_files)) if mesh.handed else ()
     found |= {path: files[path] for path in handed if path in files}

@@ -17,9 +17,8 @@ import msgspec
 
 from gitmesh import __version__, fsops
 from gitmesh.core.declare.inputs import Inputs, affected_nodes, digest_inputs, select_nodes
-from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.deploy.content import build_deploy_files, build_node_files, build_shared_files
+from gitmesh.deploy.content import build_node_files, build_shared_files
 from gitmesh.repo.git.lazy_files import LazyFiles, filter_files, id_of, merge_files
 from gitmesh.trust.parts import Layout, part_digests
 
@@ -32,8 +31,6 @@ def update_deploy_files(
     on_progress: Callable[[str], None],
 ) -> Mapping[str, bytes]:
     """Return the result of `build_deploy_files`, reusing the `published` files if `memo` has their inputs."""
-    if not can_read(resolution.formats, V0_3):  # older documents have no parts to keep
-        return build_deploy_files(resolution, files)
     nodes, inputs = resolution.mesh.nodes.keys(), digest_inputs(resolution)
     published = filter_files(published, lambda path: path.startswith("nodes/"))
     known, key = _read_memo(memo), _memo_key(published)

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.mesh import Mesh
-from gitmesh.core.model.network import NETWORK_PATH
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, relocate_refusal
 from gitmesh.deploy.resolve_commit import compose_or_refuse
 from gitmesh.repo.git.lazy_files import entries_of
@@ -46,7 +45,7 @@ def size_refusals(resolution: Resolution, files: Mapping[str, bytes]) -> tuple[R
 def _exceeded_limits(files: Mapping[str, bytes]) -> Iterator[tuple[str, str]]:
     """Yield the name of each oversized document, with a description of the problem."""
     entries = entries_of(files)
-    sizes = [(path, len(entries[path]), _size_limit(path, NETWORK_PATH in files)) for path in sorted(files)]
+    sizes = [(path, len(entries[path]), _size_limit(path)) for path in sorted(files)]
     sizes.append((_WHOLE, sum(map(len, entries.values())), size_limits.COMMIT))
     for name, size, limit in sizes:
         if size > limit:
@@ -70,7 +69,7 @@ def _input_files(mesh: Mesh, files: Mapping[str, bytes], document: str) -> dict[
     return found | {at.file: (len(files.get(at.file, b"")), at) for at in definitions}
 
 
-def _size_limit(path: str, is_split: bool) -> int:
+def _size_limit(path: str) -> int:
     match path.split("/"):
         case ["approval.json" | "deploy.json"] | ["shards", _]:
             return min(size_limits.HEAD, size_limits.FILE)
@@ -78,7 +77,7 @@ def _size_limit(path: str, is_split: bool) -> int:
             return min(size_limits.DECLARATION, size_limits.FILE)
         case ["nodes", _, _, _] | ["network.json"]:
             return min(size_limits.PART, size_limits.FILE)
-        case ["record.json"] if is_split:  # `status` before 0.3.0 reads no file above FILE
+        case ["record.json"]:
             return size_limits.RECORD
         case _:
             return size_limits.FILE

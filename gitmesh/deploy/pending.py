@@ -25,7 +25,7 @@ from gitmesh.trust.sshsig import VerifyingKey, raw_of, verifying_keys
 
 APPROVAL_REF = "refs/gitmesh/approval"
 FIRST_APPROVAL_FILE = "approval.json"
-"""The head of the queue, and the only file that release 0.1.0 reads and writes."""
+"""The head of the queue."""
 APPROVAL_LIFE = 90 * 86400
 """An approval's lifetime in seconds, unless the trust root allows less. It limits how long a stolen
 controller key can keep nodes on an old approval."""

@@ -14,7 +14,6 @@ from msgspec import Struct
 from msgspec.msgpack import Encoder
 
 from gitmesh.core.model import size_limits
-from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.mesh import FileContent, Module, TextPosition
 from gitmesh.core.model.reference import references
 from gitmesh.core.resolve.resolver import Resolution
@@ -64,10 +63,7 @@ def estimate_size(resolution: Resolution, files: Mapping[str, bytes]) -> SizeEst
     node_list = _PER_NODE * len(mesh.nodes)
     handed = sum(len(files.get(f"handed/{name}.yaml", b"")) for name in mesh.handed)
     total = sum(text.values()) + sum(base64.values()) + node_list + handed
-    if can_read(resolution.formats, V0_3):
-        return SizeEstimate(max(declarations, default=0) + node_list, total)
-    # Without parts, a provider lists every service, and each declaration lists every node.
-    return SizeEstimate(max([total, *declarations]) + node_list, total + node_list * len(mesh.nodes))
+    return SizeEstimate(max(declarations, default=0) + node_list, total)
 
 
 def file_entries(module: Module) -> Iterator[FileContent]:

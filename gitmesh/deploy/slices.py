@@ -11,7 +11,6 @@ from collections.abc import Iterable, Mapping
 from gitmesh.core.data.orphans import moved_to
 from gitmesh.core.model.codec import VERSION
 from gitmesh.core.model.declaration import Declaration, SecretSpec
-from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json, Mesh, Node
 from gitmesh.core.model.replicas import assignment_nodes, copy_ids
@@ -54,13 +53,13 @@ def shard_count(nodes: int) -> int:
     return count
 
 
-def build_shards(slice_blobs: Mapping[str, bytes], network: bytes | None = None) -> dict[str, Slices]:
+def build_shards(slice_blobs: Mapping[str, bytes], network: bytes) -> dict[str, Slices]:
     """Distribute the slices' digests over shards that also bind `network`. Return them by number."""
     count = shard_count(len(slice_blobs))
     found: dict[str, dict[str, str]] = {str(number): {} for number in range(count)}
     for node, blob in sorted(slice_blobs.items()):
         found[shard_of(node, count)][node] = canonical.digest(blob)
-    digest = None if network is None else canonical.digest(network)
+    digest = canonical.digest(network)
     return {number: Slices(nodes, digest) for number, nodes in found.items()}
 
 
@@ -115,14 +114,13 @@ def _departures_by_node(resolution: Resolution) -> dict[str, dict[str, Json]]:
         keys = None if node is None or node.state == "revoked" else node.keys
         return {} if keys is None else {"sign": keys.sign, "epoch": keys.epoch}
 
-    supports_moves = can_read(resolution.formats, V0_2)
     for each in (*record.orphans.values(), *record.purging.values()):
         if each.kind == "resource":
             # An existing assignment changed or dropped its provider, so do not wait for it to stop.
-            moved = {"moved": True} if supports_moves and each.assignment in record.assignments else {}
+            moved = {"moved": True} if each.assignment in record.assignments else {}
             found.setdefault(each.node, {})[each.assignment] = {**leaves(each.assignment), **moved}
     for each in record.purging.values():
-        if supports_moves and (id_ := moved_to(record, each)):
+        if id_ := moved_to(record, each):
             found.setdefault(each.node, {})[id_] = {**leaves(id_), "moved": True}
     for id_, entry in record.assignments.items():
         for provider in entry.leaving.values():

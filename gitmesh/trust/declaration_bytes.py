@@ -12,7 +12,6 @@ from gitmesh.core.model import size_limits
 from gitmesh.core.model.codec import DecodeError, decode_document, encode_document
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.declaration_outline import DeclarationOutline
-from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.network import NETWORK_PATH, Network, with_network, without_network
 from gitmesh.trust import canonical
@@ -33,17 +32,8 @@ from gitmesh.trust.parts import (
 _Document = TypeVar("_Document")
 
 
-def declaration_blob(declaration: Declaration) -> bytes:
-    """Encode a declaration as one file, as in the formats before 0.3.0. Raises `NotCanonicalError`."""
-    return canonical.encode(encode_document(declaration))
-
-
-def declaration_files(
-    declaration: Declaration, formats: str, kept: Mapping[str, str] = EMPTY
-) -> dict[str, bytes]:
+def declaration_files(declaration: Declaration, kept: Mapping[str, str] = EMPTY) -> dict[str, bytes]:
     """Return a declaration's published files, by path in its node's folder. See `split_document`."""
-    if not can_read(formats, V0_3):
-        return {"declaration.json": declaration_blob(declaration)}
     return split_document(DECLARATION, encode_document(without_network(declaration)), kept)
 
 

@@ -13,7 +13,7 @@ from typing import ClassVar, Protocol, TypeVar
 from gitmesh import __version__
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.codec import VERSION, DecodeError, decode, decode_document, encode_document
-from gitmesh.core.model.format_versions import V0_3, can_read
+from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.mesh import Json
 from gitmesh.trust import canonical
 from gitmesh.trust.canonical import NotCanonicalError
@@ -22,7 +22,7 @@ from gitmesh.trust.envelope import DocumentKind, open_envelope, read_unverified,
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.fields import Release
 from gitmesh.trust.keys import Signer
-from gitmesh.trust.parts import EMPTY, SLICE, Layout, join_document, split_document, without_parts
+from gitmesh.trust.parts import EMPTY, SLICE, Layout, join_document, without_parts
 from gitmesh.trust.sshsig import VerifyingKey
 
 _VERSION_WITH_FORMATS = 2
@@ -141,13 +141,6 @@ def unverified_document(kind: type[Document], blob: bytes, limit: int = canonica
 def unsigned_bytes(document: Slice | Slices) -> bytes:
     """Encode a slice or shard. Raises `NotCanonicalError`."""
     return canonical.encode(encode_document(document, strict=True))
-
-
-def slice_files(value: Json, formats: str, kept: Mapping[str, str] = EMPTY) -> dict[str, bytes]:
-    """Return a slice's published files, by path in its node's folder. See `split_document`."""
-    if not can_read(formats, V0_3):
-        return {"slice.json": canonical.encode(value)}
-    return split_document(SLICE, value, kept)
 
 
 def read_slice(blob: bytes, files: Mapping[str, bytes] = EMPTY, folder: str = "") -> Slice:

@@ -466,7 +466,7 @@ class Report(Struct, frozen=True):
     - `restarts`: the recent restarts that nobody requested, by assignment and container.
     - `replicas`: the replicas that have no job installed or running.
     - `serving`: the assignments with healthy containers behind their ports, if the pull checked them.
-    - `confirmed`: the revisions that the node runs and routes, since format 0.7.0.
+    - `confirmed`: the revisions that the node runs and routes.
     """
 
     KIND: ClassVar[DocumentKind] = DocumentKind.REPORT

@@ -41,7 +41,7 @@ class Token(Struct, frozen=True):
     node: str
     key: SigningKey
     asks_arch: bool = False
-    """Whether the enrolment must state the machine's architecture. Releases before 0.7.0 reject that key."""
+    """Whether the enrolment must state the machine's architecture."""
 
     @classmethod
     def generate(cls, node: str, *, asks_arch: bool = False) -> Self:

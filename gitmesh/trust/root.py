@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from gitmesh import __version__
-from gitmesh.core.model.format_versions import FIRST_RELEASE, can_read
+from gitmesh.core.model.format_versions import FORMAT, can_read
 from gitmesh.trust.document_bytes import unverified_document
 from gitmesh.trust.documents import Recovery, Roles, Root, ValidityLimits
 from gitmesh.trust.envelope import DocumentKind, open_envelope
@@ -57,7 +57,7 @@ def genesis_root(mesh: str, issued: int, roles: Roles, recovery: Sequence[str]) 
         roles=roles,
         recovery=Recovery(tuple(recovery)),
         limits=DEFAULT_LIMITS,
-        min_client=FIRST_RELEASE,
+        min_client=FORMAT,
     )
     check_roles(root)
     return root

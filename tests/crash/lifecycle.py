@@ -24,7 +24,7 @@ from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node import state
 from gitmesh.host.node.home import HOME, DamagedStateError
 from gitmesh.host.node.state import StateStore
-from gitmesh.trust.declaration_bytes import declaration_blob, read_declaration
+from gitmesh.trust.declaration_bytes import read_declaration
 from tests.crash.persistent_runtime import PersistentRuntime
 from tests.host.sample_declaration import (
     DATABASE,
@@ -35,6 +35,7 @@ from tests.host.sample_declaration import (
     with_container,
 )
 from tests.host.settled_mesh import file_tree
+from tests.whole_documents import declaration_blob
 
 PASSWORD_FILE = "run/gitmesh/secrets/app@athens/web/run/secrets/password"
 SCRIPT = "var/lib/gitmesh/files/app@athens/web/opt/run.sh"

@@ -18,12 +18,13 @@ from gitmesh.deploy.oversized import describe_oversized
 from gitmesh.deploy.slices import build_slices
 from gitmesh.repo.load.commit import load
 from gitmesh.trust import canonical
-from gitmesh.trust.declaration_bytes import declaration_blob, read_declaration
+from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.document_bytes import read_slice
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.parts import SLICE, join_document
 from tests.core.random_edits import GIT_KEY, Documents, edit_sequence, initial_mesh, node_file
 from tests.formats import CURRENT_RELEASE
+from tests.whole_documents import declaration_blob
 
 
 def mesh_of(nodes: int, *, wireguard: bool = False) -> Documents:

@@ -15,7 +15,7 @@ from gitmesh.core.model.refusal import sort_refusals
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.deploy.slices import build_slices
 from gitmesh.repo.load.commit import load
-from gitmesh.trust.declaration_bytes import declaration_blob
+from tests.whole_documents import declaration_blob
 
 
 def build_deploy(

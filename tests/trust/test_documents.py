@@ -20,7 +20,7 @@ from gitmesh.core.model.node_warning import NodeWarning, WarningKind
 from gitmesh.core.model.restarts import RestartTally
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
 from gitmesh.trust import canonical
-from gitmesh.trust.declaration_bytes import declaration_blob, read_declaration
+from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.document_bytes import from_payload, payload_of, read_shard, read_slice, unsigned_bytes
 from gitmesh.trust.documents import (
     Answers,
@@ -52,6 +52,7 @@ from gitmesh.trust.vault_index import VaultIndex
 from tests.core.model.test_codec import DECLARATION
 from tests.trust import world
 from tests.trust.world import MESH, NOW, World
+from tests.whole_documents import declaration_blob
 
 
 def _payload(blob: bytes) -> dict[str, Json]:

@@ -27,7 +27,6 @@ from gitmesh.core.model.declaration import (
     FillableText,
     JobSpec,
 )
-from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4, V0_6, can_read
 from gitmesh.core.model.http_service import HTTP_SERVICE, provision_of
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.isolation import Destination
@@ -87,13 +86,12 @@ def build_assignment_spec(
     """Build the assignment's spec for `node`. For a replica's node, `resolution` is that replica's view."""
     mesh, module = resolution.mesh, configured_module(resolution.mesh, assignment)
     clients, guards = links.clients, links.guards
-    listed = resolution.replicas if can_read(resolution.formats, V0_6) else {}
-    builder = ContainerSpecBuilder(mesh, resolution.reader, assignment, clients, listed)
+    builder = ContainerSpecBuilder(mesh, resolution.reader, assignment, clients, resolution.replicas)
     containers = {name: builder.container(each) for name, each in module.containers.items()}
     entry = resolution.record.of(assignment.id)
     jobs = {
         name: JobSpec(
-            in_zone(each.schedule, mesh.timezone) if can_read(resolution.formats, V0_2) else each.schedule,
+            in_zone(each.schedule, mesh.timezone),
             each.where,
             each.container,
             builder.container(each.spec),
@@ -108,19 +106,14 @@ def build_assignment_spec(
         if (assignment.id, each.name) in resolution.bindings
     ]
     connects = set(links.destinations.get(assignment.id, ()))
-    if can_read(resolution.formats, V0_4):
-        connects |= consumer_destinations(resolution.reader, own_bindings)
+    connects |= consumer_destinations(resolution.reader, own_bindings)
     provisions = module.provides
     if (assignment.id, HTTP_SERVICE) in clients and (called := provision_of(mesh, assignment, HTTP_SERVICE)):
         provisions = {**provisions, HTTP_SERVICE: called}
     return AssignmentSpec(
         as_=identity_of(assignment, None),
         directories=build_directory_specs(
-            own_bindings,
-            module,
-            resolution.record,
-            assignment.id,
-            links.revoked if can_read(resolution.formats, V0_2) else frozenset(),
+            own_bindings, module, resolution.record, assignment.id, links.revoked
         ),
         containers=containers,
         jobs=jobs,
@@ -145,9 +138,7 @@ def build_assignment_spec(
         lead_alias=LeadAlias(assignment.id, entry.first_lead) if entry.first_lead else NO_ALIAS,
         lead_only=assignment.lead_only,
         release_images=entry.release_images,
-        hosts=issuer_hosts(resolution.reader, own_bindings, node)
-        if can_read(resolution.formats, V0_3)
-        else {},
+        hosts=issuer_hosts(resolution.reader, own_bindings, node),
         upgrade_images=upgrade_images(entry, abandoned=False),
         abandoned_images=upgrade_images(entry, abandoned=True),
         guards=guards.of(f"{assignment.module}@{node}"),
@@ -155,12 +146,8 @@ def build_assignment_spec(
         outbound=assignment.outbound and tuple(str(ip_network(each)) for each in assignment.outbound),
         stopped=assignment.stopped,
         disposable=assignment.disposable is not None,
-        health_hosts=health_hosts(resolution.reader, own_bindings, containers)
-        if can_read(resolution.formats, V0_4)
-        else {},
-        site=site_spec(resolution.reader, own_bindings, containers)
-        if can_read(resolution.formats, V0_6)
-        else None,
+        health_hosts=health_hosts(resolution.reader, own_bindings, containers),
+        site=site_spec(resolution.reader, own_bindings, containers),
     )
 
 

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from gitmesh.core.data.copy_commands import server_of
 from gitmesh.core.model.backup import BackupSet, BackupSpec, DumpSpec, FinalSpec, RemovedState
 from gitmesh.core.model.declaration import AssignmentSpec, SecretHole, assignment_holes
-from gitmesh.core.model.format_versions import V0_4, V0_5, can_read
 from gitmesh.core.model.hosted import NOT_BACKED_UP, is_hosted_by
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh_registry import registry_requirement
@@ -120,7 +119,7 @@ def _build_set(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_:
             if (patterns := backups.exclusions(mesh, id_, name)) is not None
         },
         databases=databases,
-        live=marked if can_read(resolution.formats, V0_4) else {},
+        live=marked,
         keys=keys,
         schedule=in_zone(schedule, mesh.timezone) if schedule else "",
         before_release=backups.saves_before_release(mesh, resolution.record, id_),
@@ -183,9 +182,9 @@ def _served_final(final: Iterable[FinalSpec], node: str) -> Iterator[FinalSpec]:
 
 
 def _dump_reader(resolution: Resolution, id_: str) -> Participant | None:
-    """Return the assignment's node, or None if nodes may not know how to start a server for a dump."""
+    """Return the assignment's node, or None if it has not enrolled."""
     node = resolution.mesh.nodes[node_of(id_)]
-    if node.keys is None or not can_read(resolution.formats, V0_5):
+    if node.keys is None:
         return None
     return Participant(node.address, node.keys.sign, node.keys.seal, node.keys.epoch)
 

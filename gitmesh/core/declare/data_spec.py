@@ -14,7 +14,6 @@ from gitmesh.core.model.declaration import (
     DirectorySpec,
     StampSpec,
 )
-from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import (
     Module,
@@ -104,9 +103,7 @@ def with_manual_moves(
         spec = replace(spec, bring=bring, stamps={name: stamps[name] for name in bring if name in stamps})
     for name, source in mesh.assignments[id_].awaited.items():
         command = (
-            None
-            if source.node in revoked
-            else import_command(mesh.name, specs, f"{id_}.{name}", source, resolution.formats)
+            None if source.node in revoked else import_command(mesh.name, specs, f"{id_}.{name}", source)
         )
         commands = {each: how for each, how in {**spec.bring, name: command}.items() if how is not None}
         spec = replace(spec, moving={**spec.moving, name: source.where}, bring=commands)
@@ -151,7 +148,7 @@ def _build_copy_commands(
     """
     entry = resolution.record.of(id_)
     assignment = resolution.mesh.assignments[id_]
-    if not (entry.leaving or assignment.from_) or not can_read(resolution.formats, V0_2):
+    if not (entry.leaving or assignment.from_):
         return {}
     arrived = (name for name in entry.leaving if read_resource(entry, name).is_claimed_copy)
     contracts = resolution.mesh.contracts
@@ -162,16 +159,12 @@ def _build_copy_commands(
     }
     # Never copy from a revoked node, which may be compromised.
     origins = {name: at for name, at in {**sources, **entry.data_at}.items() if node_of(at) not in revoked}
-    mesh, formats = resolution.mesh.name, resolution.formats
+    mesh = resolution.mesh.name
     outside = {
-        name: ""
-        if source.node in revoked
-        else import_command(mesh, specs, f"{id_}.{name}", source, formats) or ""
+        name: "" if source.node in revoked else import_command(mesh, specs, f"{id_}.{name}", source) or ""
         for name, source in assignment.from_.items()
         if assignment.was_copied(name) and name not in (*entry.leaving, *entry.had)
     }
     return (
-        outside
-        | dict.fromkeys(sources, "")
-        | copy_commands(mesh, specs, id_, origins=origins, stamps=stamps, formats=formats)
+        outside | dict.fromkeys(sources, "") | copy_commands(mesh, specs, id_, origins=origins, stamps=stamps)
     )

@@ -28,13 +28,13 @@ from gitmesh.core.model.declaration import (
     AssignmentSpec,
     Declaration,
 )
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_3, V0_4, V0_8, can_read
+from gitmesh.core.model.format_versions import awaits_upgrade
 from gitmesh.core.model.heartbeat import DEFAULT_POLL_INTERVAL, TIMER_SECONDS
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import (
     Node,
 )
-from gitmesh.core.model.network import Network, with_network
+from gitmesh.core.model.network import with_network
 from gitmesh.core.model.record import Orphan
 from gitmesh.core.model.remotes import RemotesSpec, key_roles
 from gitmesh.core.model.replicas import lead_of
@@ -61,7 +61,7 @@ def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
         spec = with_relay_port(resolution, id_, spec)  # this and the peers change only an edge
         on_node[node_of(id_)][id_] = with_peers(resolution, id_, spec)
 
-    network, declarations = _readable_network(resolution), {}
+    network, declarations = published_network(resolution), {}
     for name, assignments in on_node.items():
         bare = _build_node_declaration(resolution, mesh.nodes[name], assignments, backups.get(name))
         # The holes need the finished declaration, because any part of it may refer to a secret.
@@ -76,13 +76,8 @@ def _build_replica_specs(
     for id_ in sorted(resolution.replicas):
         lead = mesh.assignments[lead_of(mesh, id_)]
         local = build_assignment_spec(replica_view(resolution, id_), lead, links, node_of(id_))
-        specs[id_] = build_replica_spec(local, lead.id, leads[lead.id], resolution.formats)
+        specs[id_] = build_replica_spec(local, lead.id, leads[lead.id])
     return specs
-
-
-def _readable_network(resolution: Resolution) -> Network:
-    network = published_network(resolution)
-    return network if can_read(resolution.formats, V0_2) else replace(network, renamed={})
 
 
 def _has_defaults(resolution: Resolution) -> bool:
@@ -90,7 +85,7 @@ def _has_defaults(resolution: Resolution) -> bool:
 
     The defaults begin with the upgrade's commit, because a newer program alone must not change a deployment.
     """
-    return can_read(resolution.mesh.gitmesh or FIRST_RELEASE, V0_8)
+    return not awaits_upgrade(resolution.mesh.gitmesh)
 
 
 def _checks_images(resolution: Resolution) -> bool:
@@ -119,9 +114,9 @@ def _build_node_declaration(
         registries=build_registry_specs(resolution, name, assignments),
         purging=_orphans_to_purge(resolution, name),
         gitmesh=mesh.gitmesh,
-        remotes=build_remotes_spec(resolution, name) if can_read(resolution.formats, V0_3) else None,
+        remotes=build_remotes_spec(resolution, name),
         backup=backup,
-        isolation=mesh.isolation if can_read(resolution.formats, V0_4) else None,
+        isolation=mesh.isolation,
         relays=build_relays(resolution, name),
         error_excerpts=mesh.error_excerpts,
         check_images=_checks_images(resolution) and name == node_of(resolution.holders.get("mesh-vault", "")),
@@ -148,8 +143,9 @@ def _orphans_to_purge(resolution: Resolution, node: str) -> dict[str, Orphan]:
 
     A directory's former location names its current assignment, whose report the node waits for.
     """
-    found = {id_: each for id_, each in resolution.record.purging.items() if each.node == node}
-    if can_read(resolution.formats, V0_2):
-        for id_, each in found.items():
-            found[id_] = replace(each, assignment=moved_to(resolution.record, each) or each.assignment)
+    found = {
+        id_: replace(each, assignment=moved_to(resolution.record, each) or each.assignment)
+        for id_, each in resolution.record.purging.items()
+        if each.node == node
+    }
     return without_versions(found)

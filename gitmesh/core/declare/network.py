@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from gitmesh.core.declare.relay_spec import ssh_relays
 from gitmesh.core.model.behind_proxy import EDGE_SEAT, is_on_loopback
-from gitmesh.core.model.format_versions import V0_4, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.isolation import NodeExposure, Port
 from gitmesh.core.model.mesh import Mesh
@@ -22,10 +21,8 @@ _WEB_PORTS = frozenset((Port(80), Port(443), Port(443, "udp")))
 
 
 def published_network(resolution: Resolution) -> Network:
-    """Return the network with the nodes' public addresses and ports, if the formats have them."""
+    """Return the network with the nodes' public addresses and ports."""
     network = build_network(resolution.mesh)
-    if not can_read(resolution.formats, V0_4):
-        return network
     ports, exposure = _public_ports(resolution), {}
     private_addresses = set(network.hosts.values())
     for name, node in sorted(resolution.mesh.nodes.items()):

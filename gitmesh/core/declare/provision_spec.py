@@ -31,7 +31,6 @@ from gitmesh.core.model.declaration import (
     ProvisionSpec,
     TextWithHoles,
 )
-from gitmesh.core.model.format_versions import V0_2, V0_4, V0_5, V0_7, can_read
 from gitmesh.core.model.hosted import HOSTED, is_hosted_by
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import (
@@ -104,7 +103,7 @@ def build_provision_spec(
     if server := hosted_server(resolution.mesh, resolution.bindings, assignment.id, provision.contract):
         options = {HOSTED: encode(server)}
         return replace(spec, address=server.host, port=server.port, login=server.login, options=options)
-    if provisioner.adapter == "exec" and can_read(resolution.formats, V0_7):
+    if provisioner.adapter == "exec":
         contract = resolution.mesh.contracts[provision.contract]
         inputs = {f"asks/{name}": name in contract.unique for name in contract.asks} | {
             f"serves/{name}": any(
@@ -118,7 +117,7 @@ def build_provision_spec(
 
 def _orphaned_logins(resolution: Resolution, provider: Assignment, contract: str) -> dict[str, str]:
     """Map the identities of orphaned logins at `provider` to their former requirement IDs."""
-    if not can_read(resolution.formats, V0_2) or resolution.mesh.contracts[contract].credential is None:
+    if resolution.mesh.contracts[contract].credential is None:
         return {}
     return {
         each.as_: f"{each.assignment}.{each.requirement}"
@@ -143,7 +142,6 @@ def _build_consumer_spec(
         asks[HEALTH_PATHS] = health_paths(reader, consumer)
         if resolution.mesh.nodes[consumer.node].state == "revoked":
             asks[LEAD_REVOKED] = True
-    connects = provider_destinations(reader, client) if can_read(resolution.formats, V0_4) else set()
     # No copy command creates a database for a move to or from a hosted server, so it begins empty.
     ends = (client.by, entry.data_at.get(requirement.name, ""))
     is_hosted = any(is_hosted_by(resolution.mesh, each, provision.contract) for each in ends)
@@ -155,7 +153,9 @@ def _build_consumer_spec(
         address=resolution.mesh.nodes[consumer.node].address,
         asks=asks,
         guarded=guards.asked_by(client),
-        connects=tuple(sorted(connects | replica_destinations(resolution, client))),
+        connects=tuple(
+            sorted(provider_destinations(reader, client) | replica_destinations(resolution, client))
+        ),
         connections=connection_limit(client),
         replicas=consumer_replicas(resolution, client, guards, for_edge=_adapter_name(provision) == "edge"),
         serves={
@@ -171,7 +171,6 @@ def _build_consumer_spec(
         answer_schemas=_schemas_for_provider(resolution, client) if provision.answers else {},
         begun=entry.begun.get(requirement.name, 0),
         moved=client.contract.keeps_content
-        and can_read(resolution.formats, V0_2)
         and (read_resource(entry, requirement.name).is_claimed_copy or consumer.was_copied(requirement.name)),
         awaits=requirement.name in entry.transferring
         or (requirement.name in (*entry.data_at, *consumer.awaited) and is_copied),
@@ -185,8 +184,6 @@ def _build_consumer_spec(
 
 def _schemas_for_provider(resolution: Resolution, client: Binding) -> dict[str, Schema]:
     """Return the schemas that the provider validates its answer against, if the consumer reads it."""
-    if not can_read(resolution.formats, V0_5):
-        return {}
     schemas, module = answer_schemas(resolution, client), resolution.mesh.modules[client.consumer.module]
     read = contract_fields_read(module, client.requirement.name, client.contract)
     return schemas if read & schemas.keys() else {}

@@ -13,7 +13,6 @@ from gitmesh.core.model.declaration import (
     TextWithHoles,
     without_lead_only,
 )
-from gitmesh.core.model.format_versions import V0_6, can_read
 from gitmesh.core.model.http_service import HTTP_SERVICE
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.isolation import Destination
@@ -29,24 +28,19 @@ def replica_view(resolution: Resolution, replica_id: str) -> Resolution:
     return replace(resolution, bindings=view_of(resolution.reader, resolution.replicas, replica_id).bindings)
 
 
-def build_replica_spec(
-    local: AssignmentSpec, lead_id: str, lead: AssignmentSpec, formats: str
-) -> AssignmentSpec:
+def build_replica_spec(local: AssignmentSpec, lead_id: str, lead: AssignmentSpec) -> AssignmentSpec:
     """Return the parts of `local`, the lead's spec in a replica's view, that may run on several nodes.
 
     Fields are listed one by one, so that a new field stays with the lead until someone decides otherwise.
     """
     local = without_lead_only(local)
-    jobs = {name: each for name, each in local.jobs.items() if each.runs_on_replicas}
-    if not can_read(formats, V0_6):
-        jobs = {name: each for name, each in jobs.items() if each.schedule == "init"}
     return AssignmentSpec(
         as_=local.as_,
         lead=lead_id,
         lead_alias=local.lead_alias,
         lead_only=local.lead_only,
         containers=local.containers,
-        jobs=jobs,
+        jobs={name: each for name, each in local.jobs.items() if each.runs_on_replicas},
         needs=local.needs,
         checks=local.checks,
         hosts=local.hosts,

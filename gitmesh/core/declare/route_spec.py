@@ -40,7 +40,7 @@ def declared_asks(reader: FieldReader, client: Binding) -> dict[str, Json]:
     omitted = OPTIONS if has_options(client.contract) else ()
     asks = {name: reader.ask(client, name) for name in client.contract.asks if name not in omitted}
     if client.contract.name == "redis" and asks.get(EXCLUSIVE) is False:
-        del asks[EXCLUSIVE]  # older formats lack it
+        del asks[EXCLUSIVE]  # only an exclusive consumer declares it
     options = route_options(reader, client)
     if "sign-in" in options:
         key = client.consumer.id, sign_in_requirement(client.requirement).name

@@ -16,6 +16,7 @@ from operator import gt, ne
 from msgspec import Struct
 
 from gitmesh.core.model.backup import BackupSettings
+from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.schedule import fixed_interval, seconds
 from gitmesh.core.plan.risks import RiskKind
@@ -70,6 +71,10 @@ def _widened(old: Json, new: Json) -> bool:
 
 def _shortened(old: Json, new: Json) -> bool:
     return seconds(new) < seconds(old)
+
+
+def _lowered(old: Json, new: Json) -> bool:
+    return not can_read(new or "", old or "")
 
 
 def _relaxes_upgrade(old: Json, new: Json) -> bool:
@@ -133,7 +138,7 @@ MESH: Table = {
     **_keys("vault next-vault contract-files"),  # derived from the trust root and the contracts
     **_keys("mesh id deploy.branch", _risk(_AVAILABILITY, ne, "nodes may get no more updates")),
     **_keys("origin mailbox", _judged(RiskKind.SOURCE_CHANGED)),
-    "gitmesh": _judged(RiskKind.RULES_RELAXED),
+    "gitmesh": _risk(_AVAILABILITY, _lowered, "newer defaults will end, and changes may need an upgrade"),
     "forge": {
         WHOLE: _risk(_READERS, lambda old, _: not old, "commands will send their users' tokens there"),
         "kind": ROUTINE,

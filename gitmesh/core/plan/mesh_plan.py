@@ -22,7 +22,6 @@ from gitmesh.core.model.declaration import (
     ProvisionSpec,
     assignment_holes,
 )
-from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.frozen_text import parse_secret_part
 from gitmesh.core.model.hosted import declared_server
 from gitmesh.core.model.ids import assignment_of, module_of, node_of, renamed_id
@@ -200,7 +199,7 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
         everywhere=(
             *host_changes(_hosts(before_all), _hosts(new_nodes)),
             *_interface_steps(old.mesh, new.mesh),
-            *_remote_steps(old.mesh, new),
+            *_remote_steps(old.mesh, new.mesh),
         ),
         secrets=(
             *_plan_secrets(
@@ -333,21 +332,15 @@ def _interface_steps(old: Mesh, new: Mesh) -> Iterator[Step]:
             yield Step(Verb.CHANGE_NODE, f"{INTERFACE_ADDRESSES} of {name}", tuple(changes))
 
 
-def _remote_steps(old: Mesh, new: Resolution) -> Iterator[Step]:
+def _remote_steps(old: Mesh, new: Mesh) -> Iterator[Step]:
     """Yield steps for a changed origin, mailbox or forge host key."""
     if not old.origin:
         return
-    mesh = new.mesh
-    when = (
-        "once the node can reach it"
-        if can_read(new.formats, V0_3)
-        else f"NO node will follow: first deploy a commit that only sets `gitmesh: '{V0_3}'` in mesh.yaml"
-    )
-    for key, before, after in (("origin", old.origin, mesh.origin), ("mailbox", old.mailbox, mesh.mailbox)):
+    for key, before, after in (("origin", old.origin, new.origin), ("mailbox", old.mailbox, new.mailbox)):
         if before != after:
-            # A user name or password ends at the last `@`.
-            yield Step(Verb.CHANGE_NODE, key, (f"to {(after or mesh.origin).rpartition('@')[2]}", when))
-    if old.forge and mesh.forge and old.forge.host_keys != mesh.forge.host_keys:
+            address = (after or new.origin).rpartition("@")[2]  # a user name or password ends at the last `@`
+            yield Step(Verb.CHANGE_NODE, key, (f"to {address}", "once the node can reach it"))
+    if old.forge and new.forge and old.forge.host_keys != new.forge.host_keys:
         yield Step(Verb.CHANGE_NODE, "forge host keys")
 
 

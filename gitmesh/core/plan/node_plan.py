@@ -44,7 +44,7 @@ from gitmesh.core.plan.compare import (
     decide_container_action,
     differing_keys,
 )
-from gitmesh.core.plan.path_plan import path_steps, without_paths
+from gitmesh.core.plan.path_plan import path_steps
 
 AWAITS_COPY = "the service stays down until you copy the data"
 _ACTION_VERBS = {
@@ -108,8 +108,6 @@ def plan_node(
     `before` and `after` are the secret versions that the old and new commits request.
     """
     old, new = old or _NO_NODE, new or _NO_NODE
-    if {old.isolation, new.isolation} == {None, Isolation.REPORT} and _NO_NODE not in (old, new):
-        old, new = without_paths(old), without_paths(new)  # a change of format opens and closes nothing
     # The versions cover the whole mesh: reading all of them for each node would be quadratic.
     ids = old.secrets.keys() | new.secrets.keys()
     before = {id_: before[id_] for id_ in ids if before and id_ in before}

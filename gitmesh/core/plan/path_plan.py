@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration
 from gitmesh.core.model.isolation import NO_OUTBOUND, Destination, Isolation
 from gitmesh.core.model.plan_steps import Step, Verb
@@ -34,18 +32,6 @@ def path_steps(old: Declaration, new: Declaration, id_: str) -> Iterator[Step]:
     yield from (Step(Verb.CLOSE_PATH, path, (*why, *mode)) for path, why in _describe(previous - current))
     if id_ in new.assignments and before.outbound != after.outbound:
         yield Step(Verb.CHANGE_OUTBOUND, _outbound(after), (f"was {_outbound(before)}", *mode))
-
-
-def without_paths(declaration: Declaration) -> Declaration:
-    """Return the declaration without destinations, as older formats publish it."""
-    assignments = {}
-    for id_, spec in declaration.assignments.items():
-        provides = {}
-        for contract, provision in spec.provides.items():
-            consumers = tuple(replace(each, connects=()) for each in provision.consumers)
-            provides[contract] = replace(provision, consumers=consumers)
-        assignments[id_] = replace(spec, connects=(), provides=provides)
-    return replace(declaration, assignments=assignments)
 
 
 def _paths(spec: AssignmentSpec, id_: str, new: Declaration) -> Iterator[_Path]:

@@ -86,7 +86,6 @@ class RiskKind(StrEnum):
     CONNECTS = "connects"
     OVERVIEW_TEXT = "overview-text"
     ISOLATION_OFF = "isolation-off"
-    RULES_RELAXED = "rules-relaxed"
     SECURITY_SAFEGUARD = "security-safeguard"
 
     NODE_REVOKED = "node-revoked"

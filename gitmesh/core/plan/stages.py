@@ -11,7 +11,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import runs_differently
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.rollout import ModuleRollout, Stage
@@ -35,7 +34,6 @@ class Bypass(StrEnum):
     RELOCATED = "relocated"
     NEEDED = "needed"
     SKIPPED = "skipped"
-    OLD_FORMATS = "old-formats"
     REMOVED = "removed"
     NODE_SETTINGS = "node-settings"
 
@@ -78,11 +76,6 @@ class RolloutPlan(Struct, frozen=True):
         return sorted(f"{module}@{node}" for module, each in self.rollouts.items() for node in each.held)
 
 
-def has_stages(record_formats: str | None) -> bool:
-    """Return whether the formats can express more than two stages, and can hold back a new service."""
-    return can_read(record_formats or FIRST_RELEASE, V0_3)
-
-
 def may_have_rollouts(mesh: Mesh) -> bool:
     return mesh.rollout is not None or any(each.replicas for each in mesh.assignments.values())
 
@@ -115,8 +108,6 @@ def plan_stages(mesh: Mesh, deployed: Deployed, new: Snapshot, nodes: Iterable[s
         changes, exempt = _classify_changes(module, ids, deployed, new)
         plan.exempt.update(exempt)
         stages = tuple(_group_by_label(mesh, mesh.rollout.labels, changes))
-        if len(stages) > 2 and not has_stages(new.record().formats):
-            stages = (stages[0], Stage("", tuple(sorted(ModuleRollout(stages).held))))
         if changes.keys() & edited.get(module, ()):
             ongoing = ModuleRollout((), since=seq)  # no stage has tested this version
         passed = {node for stage in ongoing.stages[: ongoing.current] for node in stage.nodes}
@@ -218,8 +209,6 @@ def _classify_changes(
             exempt[id_] = Bypass.RELOCATED
         elif not running and id_ in needed():
             exempt[id_] = Bypass.NEEDED
-        elif deployed.current.spec(id_) is None and not has_stages(new.record().formats):
-            exempt[id_] = Bypass.OLD_FORMATS
         else:
             changes[id_] = change
     exempt |= dict.fromkeys(find_reverts(changes, released) if changes else (), Bypass.REVERT)

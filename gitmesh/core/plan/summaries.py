@@ -9,7 +9,6 @@ from msgspec import Struct
 
 from gitmesh.core.model.alerts import sends_alerts
 from gitmesh.core.model.container_settings import settings_of, value_layers
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_6, can_read
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.reference import Ref, Text
 from gitmesh.core.model.route import has_options
@@ -151,10 +150,7 @@ def _public_texts(side: ServiceSide, deployed: Mesh) -> list[str]:
 
 def _is_watched(side: ServiceSide) -> bool:
     mesh = side.reader.mesh
-    is_supported = can_read(mesh.gitmesh or FIRST_RELEASE, V0_6)
-    return (
-        is_supported and bool(side.assignment.replicas) and sends_alerts(mesh.modules[side.assignment.module])
-    )
+    return bool(side.assignment.replicas) and sends_alerts(mesh.modules[side.assignment.module])
 
 
 def _newly_duplicated(old: ServiceSide | None, new: ServiceSide | None, *, grows: bool) -> tuple[str, ...]:

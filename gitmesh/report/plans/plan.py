@@ -33,7 +33,6 @@ _EXEMPTIONS = {
     Bypass.RELOCATED: "the service, its data or its provider moves",
     Bypass.NEEDED: "consumers need the new provider",
     Bypass.SKIPPED: "`rollout.skip` lists the module",
-    Bypass.OLD_FORMATS: "staging a new service needs `gitmesh: '0.3.0'` in mesh.yaml",
     Bypass.REMOVED: "removals are not staged",
 }
 _ROLLOUT_WARNINGS = {

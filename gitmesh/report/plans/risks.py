@@ -89,7 +89,6 @@ _SENTENCES = {
     RiskKind.CONNECTS: "{} will be allowed to connect to {}",
     RiskKind.OVERVIEW_TEXT: "the overview of {} will show settings, commands and files to all its readers",
     RiskKind.ISOLATION_OFF: "{} will no longer block undeclared connections",
-    RiskKind.RULES_RELAXED: "{} will return to format {}, in which some refusals are only warnings",
     RiskKind.SECURITY_SAFEGUARD: "{} will change {}",
     RiskKind.NODE_REVOKED: "{} will lose access to the mesh: services there keep running, but get no updates",
     RiskKind.NODE_PAUSED: "{} will apply no changes until {}",

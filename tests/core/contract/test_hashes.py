@@ -12,10 +12,10 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.resolve.bindings import generation_of
 from gitmesh.deploy.slices import build_slices
-from gitmesh.trust.declaration_bytes import declaration_blob
 from gitmesh.trust.keys import SealingKey, SigningKey
 from tests.cases.support import mesh_files
 from tests.core.resolve.support import BASE_CASE, declarations, resolved
+from tests.whole_documents import declaration_blob
 
 APP, POSTGRES = "modules/app/module.yaml", "modules/postgres/module.yaml"
 CONTRACT = "contracts/postgres-database.yaml"

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import formats_of
 from gitmesh.core.model.plan_steps import Step, Verb
-from gitmesh.core.model.record import EMPTY, AssignmentRecord, Record, from_json, to_json
+from gitmesh.core.model.record import from_json, to_json
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.node_plan import plan_node
 from tests.core.resolve.support import MESH_YAML, declarations, resolved
@@ -37,20 +35,7 @@ def test_release_must_be_an_exact_version(said: str) -> None:
     assert "expected a release of gitmesh, such as `'1.4.0'`" in refusals[0].message
 
 
-def test_new_formats_start_with_second_deploy_of_release() -> None:
-    first = Record({"gitea@athens": AssignmentRecord("gitea_athens")})
-    assert formats_of("0.2.0", first) == "0.1.0", "nodes have to learn of the release first"
-    told = replace(first, gitmesh="0.2.0")
-    assert formats_of("0.2.0", told) == "0.2.0"
-    assert formats_of("0.3.1", told) == "0.2.0", "what came with 0.3 waits for another deploy"
-    assert formats_of("0.3.1", replace(first, gitmesh="0.3.0")) == "0.3.0"
-    assert formats_of(None, told) == formats_of("0.1.0", told) == "0.1.0", "a mesh may go back"
-    assert formats_of("0.2.0", EMPTY) == "0.2.0", "a new mesh has no nodes of before"
-
-
-def test_record_of_first_release_omits_release_key() -> None:
-    resolution, _ = resolved(naming("0.1.0"))
-    assert "gitmesh" not in to_json(resolution.record, "id")
-    resolution, _ = resolved(naming("0.2.0"))
-    assert to_json(resolution.record, "id")["gitmesh"] == "0.2.0"
+def test_record_names_the_release() -> None:
+    resolution, _ = resolved(naming("1.4.0"))
+    assert to_json(resolution.record, "id")["gitmesh"] == "1.4.0"
     assert from_json(to_json(resolution.record, "id")) == resolution.record

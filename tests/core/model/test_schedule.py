@@ -7,7 +7,6 @@ import subprocess
 
 import pytest
 
-from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.schedule import SHORTHANDS, job_timeout, schedule_problem
 from tests.core.definitions import IMAGE, refused_once
@@ -97,19 +96,18 @@ def test_unknown_time_zone_is_refused() -> None:
 
 
 @pytest.mark.parametrize(
-    ("release", "at", "declared"),
+    ("at", "declared"),
     [
-        (CURRENT_RELEASE, "02:30", "02:30 Asia/Tokyo"),
-        (CURRENT_RELEASE, "daily", "daily Asia/Tokyo"),
-        (CURRENT_RELEASE, "02:30 UTC", "02:30 UTC"),
-        (CURRENT_RELEASE, "every 5m", "every 5m"),
-        (FIRST_RELEASE, "02:30", "02:30"),
+        ("02:30", "02:30 Asia/Tokyo"),
+        ("daily", "daily Asia/Tokyo"),
+        ("02:30 UTC", "02:30 UTC"),
+        ("every 5m", "every 5m"),
     ],
 )
-def test_calendar_uses_mesh_time_zone(release: str, at: str, declared: str) -> None:
+def test_calendar_uses_mesh_time_zone(at: str, declared: str) -> None:
     files = app()
     files["modules/app/module.yaml"] += f"jobs: {{it: {{at: '{at}', in: app, command: [x], within: 5m}}}}\n"
-    files |= base_at(release, "timezone: Asia/Tokyo\n")
+    files |= base_at(CURRENT_RELEASE, "timezone: Asia/Tokyo\n")
     job = declarations(files)["athens"].assignments["app@athens"].jobs["it"]
     assert (job.schedule, job_timeout(job.schedule, job.spec.plain)) == (declared, "5m")
 

@@ -45,7 +45,7 @@ risks:
   mesh.{mesh,id} availability-safeguard: {edit: mesh KEY}
   mesh.deploy.branch availability-safeguard: {edit: mesh deploy.branch}
   mesh.{origin,mailbox} source-changed: {edit: mesh KEY}
-  mesh.gitmesh rules-relaxed: {at: &mesh [mesh.yaml, KEY], change: [0.8.0, 0.4.0], undo: routine}
+  mesh.gitmesh availability-safeguard: {at: &mesh [mesh.yaml, KEY], change: [0.8.0, 0.4.0], undo: routine}
   mesh.forge readers-added: {at: *mesh, change: [null, {kind: gitea, url: 'https://example.net/a/b'}], undo: routine}
   mesh.forge.url readers-added: {edit: mesh forge.url}
   mesh.forge.host-keys security-safeguard: {edit: mesh forge.host-keys}

@@ -100,11 +100,12 @@ CASES = {
         container(**{"keep-capabilities": ["SETUID"]}),
         [("capabilities", "SETUID")],
     ),
-    "older format": (
+    "older release": (
         {},
         {"mesh.yaml": {"gitmesh": "0.4.0"}},
-        [("rules-relaxed", "0.4.0")],
+        [("availability-safeguard", "gitmesh")],
     ),
+    "no release": ({}, {"mesh.yaml": {"gitmesh": None}}, [("availability-safeguard", "gitmesh")]),
     "no keys": ({}, {"nodes/thebes.yaml": {"keys": None}}, [("node-revoked", "thebes")]),
     "first use of a directory": ({ASSIGNMENT: {"uses": []}}, {ASSIGNMENT: {"uses": ["extra"]}}, []),
     "other data": (

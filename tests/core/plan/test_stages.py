@@ -14,7 +14,7 @@ from gitmesh.core.model.record import EMPTY, AssignmentRecord
 from gitmesh.core.model.refusal import At
 from gitmesh.core.model.rollout import ModuleRollout, Stage
 from gitmesh.core.plan.service_changes import Snapshot
-from gitmesh.core.plan.stages import Bypass, Deployed, plan_stages, with_warnings
+from gitmesh.core.plan.stages import Deployed, plan_stages, with_warnings
 from gitmesh.trust import canonical
 from gitmesh.trust.rollout_state import decode_rollouts, encode_rollouts
 from tests.formats import CURRENT_FORMAT
@@ -74,7 +74,7 @@ CASES = {
     "moved-provider": (["1", version("2", provider="db@b")], []),
     "routed-port": (["1", version("2", port=81)], []),
     "unshared-port": ([version("1", provider="vault@a"), version("2", provider="vault@a", port=81)], ALL),
-    "older-formats": (["1", version("2", formats=None)], ["a", "bcxyz"]),
+    "edit-of-old-format": ([version("1", formats=None), "2"], ALL),
     "revert": (["1", "2", "1"], []),
     "revert-of-held-change": (["1", version("2", rolling=True), "1"], []),
     "revert-of-two": (["11", "21", "22", "11"], []),
@@ -97,10 +97,6 @@ def test_stages(case):
 
 def test_paused_node_is_not_sampled():
     assert stages(plan("1", version("2", a="1"), paused="b")) == ["c", "b", "xyz"]
-
-
-def test_older_formats_report_that_a_new_service_is_not_staged():
-    assert set(plan("", version("1", formats=None)).exempt.values()) == {Bypass.OLD_FORMATS}
 
 
 def test_only_a_new_version_restarts_a_rollout():

@@ -12,10 +12,10 @@ from gitmesh.core.model.plan_steps import Verb
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.node_plan import plan_node
 from gitmesh.deploy.slices import build_slices
-from gitmesh.trust.declaration_bytes import declaration_blob
 from gitmesh.trust.keys import SealingKey, SigningKey
 from tests.cases.support import mesh_files
 from tests.core.resolve.support import BASE_CASE, declarations, resolved
+from tests.whole_documents import declaration_blob
 
 HANDED = "id: ENC[a]\nvalue: ENC[b]\nsops: {mac: 'ENC[c]'}\n"
 

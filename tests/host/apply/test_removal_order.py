@@ -7,9 +7,9 @@ from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
 from gitmesh.host.apply.update import apply
 from gitmesh.host.fill.holes import fill
 from gitmesh.host.node.state import ACCEPTED, StateStore
-from gitmesh.trust.declaration_bytes import declaration_blob
 from tests.host.apply.converging_nodes import SwitchingRuntime
 from tests.host.sample_declaration import DECLARATION, VALUES
+from tests.whole_documents import declaration_blob
 
 # Neither alphabetical order nor its reverse is correct for these names.
 CONTAINERS = {

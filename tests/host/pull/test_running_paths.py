@@ -7,9 +7,9 @@ import pytest
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.host.node.state import AppliedAssignment, Drain
 from gitmesh.host.pull.guarded_specs import with_running_paths
-from gitmesh.trust.declaration_bytes import declaration_blob
 from tests.core.resolve.test_isolation import gate
 from tests.core.resolve.test_routes import resolved
+from tests.whole_documents import declaration_blob
 
 OLD_PORT, NEW_PORT = 8001, 8002
 
