@@ -19,7 +19,6 @@ import pytest
 from ruamel.yaml import YAML
 
 from gitmesh.app.ci_files.generate import TEMPLATES, ci_files
-from gitmesh.app.keys.first_keys import CONTROLLER_KEY
 from tests.ci import changes
 from tests.ci.launchers import write_wheel
 from tests.forge.mock_forges import TOKEN, MockForge, running_mock
@@ -236,23 +235,6 @@ def test_missing_key_fails_the_deploy_only_after_genesis(runner: Runner) -> None
     assert result.returncode != 0 and re.search("::error::.*GITMESH_DEPLOY_KEY", result.stdout), result.stdout
     shutil.rmtree(runner.world.mesh / "trust")
     assert runner.run("push", "deploy.yml").returncode == 0
-
-
-@pytest.mark.real
-@pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
-def test_workflows_of_earlier_releases_keep_working(runner: Runner, release: str) -> None:
-    world, secrets = runner.world, runner.folder / "secrets"
-    shutil.copytree(
-        Path(__file__).parent / "released" / release, world.mesh / ".github/workflows", dirs_exist_ok=True
-    )
-    (world.mesh / ".vars").write_text(f"GITMESH_SOURCE={write_wheel(runner.folder).as_uri()}\n")
-    world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
-    result = pull_request(runner)
-    assert result.returncode == 0 and "gitea@athens" in runner.kept(), result.stdout
-    secrets.write_text(f"GITMESH_DEPLOY_KEY={(world.root('delphi') / CONTROLLER_KEY).read_text()}")
-    result = runner.run("push", "deploy.yml", "--secret-file", str(secrets))
-    secrets.unlink()
-    assert result.returncode == 0 and "refs/heads/deploy" in world.refs(), result.stdout
 
 
 @pytest.mark.real

@@ -10,6 +10,7 @@ from msgspec import Struct
 from gitmesh.app.errors import UsageError
 from gitmesh.app.nodes.own_wheel import WHEEL, build_requirements, build_wheel
 from gitmesh.app.workspace.local_git import committed_bytes, committed_text, git_output
+from gitmesh.repo.conversions.workflows import FIRST_WORKFLOWS, install_pinned_version
 
 TEMPLATES = Path(__file__).parent / "templates"
 _CHECK_TEMPLATES = {
@@ -60,20 +61,27 @@ def ci_files(kind: str, *, deploy: bool = False) -> CiFiles:
 def pinned_version_changes(folder: Path, revision: str) -> dict[str, bytes | None]:
     """Return the changes to `revision` that make CI install this gitmesh. None deletes a file.
 
-    The workflows are left alone, because operators edit them.
+    Operators edit their workflows, so only a step that installs another gitmesh is changed there.
     """
     changes: dict[str, bytes | None] = {}
     for kind in _CHECK_TEMPLATES:
-        if "gitmesh" not in committed_text(folder, revision, f".{kind}/requirements.txt"):
+        workflows = _converted_workflows(folder, revision) if kind == "github" else {}
+        requirements = committed_text(folder, revision, f".{kind}/requirements.txt")
+        if not ("gitmesh" in requirements if requirements else workflows):
             continue
         paths = (git_output(folder, "ls-tree", "--name-only", revision, f".{kind}/") or "").splitlines()
         wheels = fnmatch.filter(paths, f".{kind}/gitmesh-*.whl")
-        pinned = _pinned_version(kind)
+        pinned = _pinned_version(kind) | workflows
         changes |= {path: None for path in wheels if path not in pinned}
         for path, content in pinned.items():
             if committed_bytes(folder, revision, path) != content:
                 changes[path] = content
     return changes
+
+
+def _converted_workflows(folder: Path, revision: str) -> dict[str, bytes]:
+    found = {path: committed_bytes(folder, revision, path) or b"" for path in FIRST_WORKFLOWS}
+    return {path: new for path, old in found.items() if (new := install_pinned_version(old)) != old}
 
 
 def pins_version(path: str) -> bool:
@@ -87,7 +95,6 @@ def pins_version(path: str) -> bool:
 def _pinned_version(kind: str) -> dict[str, bytes]:
     """Return this gitmesh's wheel and the requirements file that installs it."""
     wheel_path, wheel = f".{kind}/{WHEEL}", build_wheel()
-    # GitHub workflows from 0.2.0 install this file too.
     heading = b"# The gitmesh that CI installs. `gitmesh upgrade` updates this file.\n"
     return {wheel_path: wheel, f".{kind}/requirements.txt": heading + build_requirements(wheel_path, wheel)}
 
