@@ -1,4 +1,4 @@
-"""Let an earlier gitmesh set up a site, and upgrade that site as docs/how-to/upgrade.md describes.
+"""Let the previous release set up a site, and upgrade that site as docs/how-to/upgrade.md describes.
 
 The machines run gitmesh from the checkout. A mount hides its package behind the release until the upgrade.
 """
@@ -22,15 +22,15 @@ from tests.apps.site import Site
 from tests.apps.wait import wait_until
 from tests.lab.lab import Lab
 from tests.real import PROJECT
-from tests.years.released_programs import install_release
+from tests.years.released_programs import PREVIOUS, install_release
 
 _PACKAGE = PROJECT / "gitmesh"
 
 
-def use_release(release: str, modules: Sequence[str], site: Site, booted: Lab) -> None:
-    """Make every machine run `release`, with images and certificates that work in the lab for `modules`."""
+def use_previous_release(modules: Sequence[str], site: Site, booted: Lab) -> None:
+    """Make every machine run that release, with the lab's images and certificates for `modules`."""
     installed = site.folder / "release"
-    install_release(release, installed)
+    install_release(PREVIOUS, installed)
     for module in modules:
         (file,) = installed.glob(f"gitmesh/_assets/*/modules/{module}/module.yaml")
         site.pin_images(file, _released_images(module, file))
@@ -38,7 +38,7 @@ def use_release(release: str, modules: Sequence[str], site: Site, booted: Lab) -
     for machine in booted.machines.values():
         shutil.copytree(installed / "gitmesh", machine.home / "release")
         machine.shell(f"chmod -R a+rX ~/release && mount --bind ~/release {_PACKAGE}")
-        assert machine.shell("gitmesh --version").split() == ["gitmesh", release]
+        assert machine.shell("gitmesh --version").split() == ["gitmesh", PREVIOUS]
 
 
 def _released_images(module: str, file: Path) -> dict[str, AppImage | UpstreamImage]:
@@ -56,7 +56,7 @@ def _released_images(module: str, file: Path) -> dict[str, AppImage | UpstreamIm
 
 
 def upgrade_site(site: Site, *other_nodes: str) -> None:
-    """Install the checkout's gitmesh on all nodes, raise the mesh's format, and update its modules."""
+    """Install the checkout's gitmesh on all nodes, select it in the mesh, and update its modules."""
 
     def run_on_nodes(script: str) -> None:
         for shell in ("sh -c", *(f"ssh {each}" for each in other_nodes)):

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.apps.app import App
-from tests.apps.released_site import use_release
+from tests.apps.released_site import use_previous_release
 from tests.apps.sign_on import PASSWORD, create_user
 from tests.apps.site import DOMAIN, NODE, Site, boot_site
 from tests.lab.image import Image
@@ -44,13 +44,13 @@ containers:
 
 
 @contextmanager
-def boot_sign_on_site(folder: Path, release: str = "") -> Iterator[Site]:
+def boot_sign_on_site(folder: Path, *, previous_release: bool = False) -> Iterator[Site]:
     """Boot the machines in `folder`, which is deleted on exit, and install everything.
 
-    With `release`, that earlier gitmesh sets up the mesh, and runs it until `upgrade_site` is called.
+    With `previous_release`, that gitmesh sets up the mesh, and runs it until `upgrade_site` is called.
     """
     require(shutil.which("chromedriver") and shutil.which("certutil"), "Chromium is not installed")
-    prepare = partial(use_release, release, _MODULES) if release else None
+    prepare = partial(use_previous_release, _MODULES) if previous_release else None
     with boot_site(folder, prepare, **{SECOND_NODE: _HOST_NUMBER}) as site:
         _join_second_node(site)
         _install(site)

@@ -1,6 +1,6 @@
 """Single sign-on on two booted machines. The tests share one mesh and run in order.
 
-gitmesh 0.4.0 sets up the mesh. It is upgraded, and its modules are updated, before the first test.
+The previous release sets up the mesh. It is upgraded, and its modules are updated, before the first test.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from tempfile import TemporaryDirectory
 import pytest
 from cryptography.hazmat.primitives.twofactor.totp import TOTP
 
-from gitmesh.core.model.format_versions import FORMAT_RELEASES, V0_4
 from tests.apps.app import App
 from tests.apps.browser import Browser, checked
 from tests.apps.bundled import UPSTREAM, read_module, split_reference
@@ -49,7 +48,7 @@ ACCOUNTS = """
 
 @dataclass
 class BeforeUpdate:
-    """What the provider stored, and what its users and clients held, while the mesh ran 0.4.0."""
+    """What the provider stored, and what its users and clients held, before the upgrade."""
 
     site: Site
     accounts: list[str]
@@ -67,13 +66,11 @@ def before() -> Iterator[BeforeUpdate | None]:
         return
     with (
         TemporaryDirectory(prefix="gitmesh-sso-", dir="/var/tmp") as folder,
-        boot_sign_on_site(Path(folder, "site"), V0_4) as site,
+        boot_sign_on_site(Path(folder, "site"), previous_release=True) as site,
     ):
         provider, secret = App(site, "sso"), App(site, "gitea").secret("sso")
-        assert read_format(site) == V0_4
         create_user(provider, "frank", team="family")
         authenticator = enrol_second_factor(open_session(provider, "frank"))
-        # No application signs in yet: the upstream Gitea 1.27.3 refuses 0.4.0's scope at its userinfo URL.
         tokens, visitor = request_token(provider, MEMBER, secret), open_board(provider, MEMBER)
         used = BeforeUpdate(site, query(provider, ACCOUNTS), secret, tokens, visitor, authenticator)
         upgrade_site(site, SECOND_NODE)
@@ -100,10 +97,6 @@ def wait_until(condition: Callable[[], object]) -> None:
 def read_causes(site: Site) -> dict[str, str]:
     status = json.loads(site.sh("gitmesh status --format json 2> /dev/null", check=False))
     return {each["subject"]: each["reason"] for each in status["causes"]}
-
-
-def read_format(site: Site) -> str:
-    return json.loads(site.sh("git fetch -q && git show origin/deploy:record.json"))["formats"]
 
 
 def start_pull(site: Site) -> None:
@@ -159,11 +152,10 @@ def check_one_sign_in(site: Site) -> None:
     assert gitea["url"] == f"https://gitea.{DOMAIN}/" and MEMBER in gitea["text"]
 
 
-@pytest.mark.skipif(bool(KEPT_SITE), reason="a kept mesh was not set up by 0.4.0")
-def test_update_from_0_4_0_keeps_users_groups_and_clients(before: BeforeUpdate, provider: App) -> None:
+@pytest.mark.skipif(bool(KEPT_SITE), reason="a kept mesh was not set up by the previous release")
+def test_update_keeps_users_groups_and_clients(before: BeforeUpdate, provider: App) -> None:
     module = read_module("sso")
     _, tag = split_reference(module["containers"]["provider"]["image"])
-    assert read_format(before.site) == FORMAT_RELEASES[-1]
     assert f"/gitea/gitea:{tag}@" in before.site.sh("git show origin/main:modules/sso/module.yaml")
     scopes = query(provider, "SELECT DISTINCT scope FROM oauth2_grant")
     assert scopes == module["provides"]["oidc"]["serves"]["scopes"].split()

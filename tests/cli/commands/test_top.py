@@ -19,7 +19,6 @@ from gitmesh.report.status.top import only_about, top_lines
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import gitmesh
 from tests.world import NODES, World
-from tests.years.released_programs import ReleasedProgram
 
 SSH = """\
 #!/bin/sh
@@ -80,9 +79,8 @@ def test_unknown_names_are_usage_errors(demo: World) -> None:
 
 @pytest.mark.integration
 def test_unreachable_and_older_nodes_do_not_hide_the_others(demo: World, tmp_path: Path, monkeypatch) -> None:
-    """The operator is not root on athens, delphi runs the release 0.4.0, and sparta is off."""
-    (tmp_path / "old").mkdir()
-    old, run = ReleasedProgram.extract("0.4.0", tmp_path / "old"), f'{sys.executable} -P -m gitmesh "$@"'
+    """The operator is not root on athens, delphi's gitmesh has no `top`, and sparta is off."""
+    run = f'{sys.executable} -P -m gitmesh "$@"'
     write_program(tmp_path / "bin/ssh", SSH)
     write_program(tmp_path / "bin/athens/id", "#!/bin/sh\necho 1000\n")
     write_program(tmp_path / "bin/athens/sudo", '#!/bin/sh\nshift; IS_ROOT=1 exec "$@"\n')
@@ -90,7 +88,9 @@ def test_unreachable_and_older_nodes_do_not_hide_the_others(demo: World, tmp_pat
         tmp_path / "bin/athens/gitmesh", f"#!/bin/sh\n[ $IS_ROOT ] && {run} --root {demo.root('athens')}\n"
     )
     write_program(tmp_path / "bin/delphi/id", "#!/bin/sh\necho 0\n")
-    write_program(tmp_path / "bin/delphi/gitmesh", f"#!/bin/sh\nPYTHONPATH={old.folder} {run}\n")
+    write_program(
+        tmp_path / "bin/delphi/gitmesh", "#!/bin/sh\necho \"Error: No such command 'top'.\" >&2; exit 2\n"
+    )
     monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=os.pathsep)
     monkeypatch.setenv("EXPECTED", "3")
     monkeypatch.setattr("gitmesh.app.remote.access._direct_host", lambda node, _: node.name)
