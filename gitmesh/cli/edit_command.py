@@ -7,7 +7,6 @@ import json
 import re
 import sys
 from contextlib import nullcontext, redirect_stdout
-from functools import partial
 from io import StringIO
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any
@@ -26,7 +25,7 @@ from gitmesh.app.edits.save_edits import (
 )
 from gitmesh.app.errors import CommandError, DeclinedError, RefusedError
 from gitmesh.app.log import if_interrupted, warn
-from gitmesh.app.publish.last_edit import LastEdit, is_last_edit, redoing, remember_edit, uncommitted_edit
+from gitmesh.app.publish.last_edit import LastEdit, redoing, remember_edit, uncommitted_edit
 from gitmesh.app.publish.titles import describe_files
 from gitmesh.app.workspace.checkout import find_enclosing_mesh, open_mesh, open_settings
 from gitmesh.app.workspace.clone_layout import warn_about_layout
@@ -232,12 +231,11 @@ class EditCommand(Struct, frozen=True):
 
         # The earlier result is not reused, because a secret on standard input or main may have changed.
         with redoing(clone, repeated) if repeated else nullcontext():
-            base = prepare_clone(clone, partial(is_last_edit, self._digest()), pull_request=pr)
+            base = prepare_clone(clone, pull_request=pr)
             other_work = clone.uncommitted() - {self.node_file}
             log, document = self._run_capturing_json()
         check_separable(clone, log, other_work)
-        title = clone.subject(base.commit) if base.unfinished.paths and not log.after else _commit_title(log)
-        return base, MeshChange(title, log.after), document
+        return base, MeshChange(_commit_title(log), log.after), document
 
     def _run_capturing_json(self) -> tuple[WriteLog, dict[str, Any]]:
         """Hold back JSON output, so that the outcome becomes part of the same document."""
@@ -264,7 +262,7 @@ class EditCommand(Struct, frozen=True):
 
         sync = self.options.sync
         # A branch may already have the edit, which then still awaits its merge.
-        if not (change.files or base.unfinished.paths or (sync and base.clone.unpushed())):
+        if not (change.files or (sync and base.clone.unpushed())):
             click.echo("no files changed, so nothing was pushed", err=True)
             return None
         try:
@@ -303,10 +301,9 @@ class EditCommand(Struct, frozen=True):
         return clone.uncommitted().isdisjoint(change.files)
 
     def _digest(self) -> str:
-        """Identify the command line as 0.4.0 did, so that its uncommitted edit can be repeated."""
+        """Identify the command line, so that its uncommitted edit can be repeated."""
         given = {name: value for name, value in self.arguments.items() if name not in _INCIDENTAL_OPTIONS}
-        command = " ".join((_command_name().capitalize(), *_named_objects()[:2]))
-        return hashlib.sha256(repr((command, sorted(given.items()))).encode()).hexdigest()
+        return hashlib.sha256(repr((_command_name(), sorted(given.items()))).encode()).hexdigest()
 
 
 def _uncommitted_paths(clone: OperatorClone) -> set[str]:

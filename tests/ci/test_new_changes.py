@@ -1,5 +1,7 @@
 """How main's commits are divided into merge requests. The forge is a mock."""
 
+import json
+
 import pytest
 
 from gitmesh.app.ci.ledger import FeedbackLedger
@@ -29,3 +31,19 @@ def test_gitlab_fast_forward_is_one_change_without_the_push_before_it(tmp_path):
     assert (push.commit, push.request) == (ids[1], None)
     assert (request.base, request.commit, request.request.number) == (ids[1], ids[3], 7)
     assert request.is_series
+
+
+def test_ledger_from_before_merge_comments_revives_no_earlier_change(tmp_path):
+    git(tmp_path, "init", "-q", "-b", "main")
+    for subject in ("Begin", "Fix", "Release"):
+        git(tmp_path, "commit", "-q", "--allow-empty", "-m", subject)
+    earlier, tip = git(tmp_path, "rev-parse", "HEAD^", "HEAD").split()
+    stored = {"statuses": {earlier: {"state": "success", "description": "deployed"}}, "jobs": {"7": 41}}
+    (tmp_path / "controller.posted.json").write_text(json.dumps(stored))
+    ledger = FeedbackLedger.load(tmp_path / "controller.git")
+    assert ledger.jobs == {7: 41}  # so the check's output is not posted again
+    with running_mock("gitlab") as mock:
+        forge = open_forge("gitlab", f"{mock.url}/acme/mesh", TOKEN)
+        forge.create()
+        changes = find_new_changes(tmp_path / ".git", ledger, tip, Poster(forge, 0, comments=True))
+    assert [each.commit for each in changes] == [tip]

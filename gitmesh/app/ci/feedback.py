@@ -122,7 +122,7 @@ def _post_results(
     if has_moved:
         forge.api.limit_time(_API_SECONDS)
         ledger.changes += find_new_changes(origin.cache, ledger, tip, poster)
-        ledger.tip, ledger.statuses = tip, {}
+        ledger.tip = tip
     if not (due := [each for each in ledger.changes if has_moved or _may_change(each, origin.now)]):
         return
     with origin.lock():

@@ -22,7 +22,7 @@ def find_new_changes(cache: Path, ledger: FeedbackLedger, tip: str, poster: Post
     followed = {each.commit for each in ledger.changes}
     recent = _divide(cache, _first_parents(cache, tip, _LOOK_BACK), poster)
     unknown = [each for each in recent if each.commit not in followed]
-    return [each for each in unknown if _is_unfinished(each, ledger, tip, poster)]
+    return [each for each in unknown if _is_unfinished(each, tip, poster)]
 
 
 def _first_parents(cache: Path, revisions: str, limit: int) -> list[str]:
@@ -33,9 +33,7 @@ def _first_parents(cache: Path, revisions: str, limit: int) -> list[str]:
     return [rows[0][1], *(each[0] for each in rows)] if rows else []
 
 
-def _is_unfinished(change: MergedChange, ledger: FeedbackLedger, tip: str, poster: Poster) -> bool:
-    if earlier := ledger.statuses.get(change.commit):
-        return earlier.state != "success"
+def _is_unfinished(change: MergedChange, tip: str, poster: Poster) -> bool:
     is_final = poster.adopt_comment(change)
     return change.commit == tip if is_final is None else not is_final
 

@@ -11,7 +11,6 @@ import msgspec
 
 from gitmesh import fsops
 from gitmesh.app.edits.save_edits import Changes, WriteLog, write_changes
-from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone
@@ -44,14 +43,6 @@ def uncommitted_edit(folder: Path, draft: str = "") -> LastEdit | None:
         return None
     before = {path: digest for path, digest in edit.before.items() if path != draft}
     return edit if _matches(before, committed) and _matches(edit.after, open_tree(folder).files) else None
-
-
-def is_last_edit(command: str, change: CommittedChange) -> bool:
-    """Return whether a commit has exactly the last edit of `command`. A killed 0.4.0 left such a commit."""
-    edit = _read_last_edit(change.clone.folder)
-    if edit is None or edit.command != command or change.paths != edit.after.keys():
-        return False
-    return _matches(edit.after, change.after.files)
 
 
 @contextmanager

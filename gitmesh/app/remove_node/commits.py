@@ -2,31 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from enum import StrEnum
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from gitmesh.app.edits.save_edits import changes_between, write_changes
 from gitmesh.app.publish.base import Base, update_main
 from gitmesh.app.publish.committed_change import CommittedChange
-from gitmesh.app.publish.publisher import MeshChange, files_on_disk, publish, require_separable
+from gitmesh.app.publish.publisher import MeshChange, publish, require_separable
 from gitmesh.app.publish.pull_requests import PushedBranch, find_proposal
 from gitmesh.app.publish.scratch import temporary_worktree
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.trust.sops_rules import RULES
 from gitmesh.trust.succession import PENDING_ROOT_PATH
 
-_KILLED_RUN = "gitmesh.removal"
-"""A git setting that shows that 0.4.0 was killed while it wrote or committed a stage in the clone."""
-_STAGE_FILES = (
-    *("assignments/", "nodes/", "trust/", "handed/", "rotations.", "choose.", "modules/gitmesh-"),
-    *("mesh.yaml", RULES),
-)
 SIGN_HINT = "have the other holders of root keys run `gitmesh trust sign --key FILE`, commit and push"
 
 
@@ -68,11 +59,7 @@ class StageCommits(Struct, frozen=True):
 
     def update(self) -> Base:
         """Make the clone's main equal to origin's."""
-        base = update_main(self.clone, self._is_left_by_killed_run)
-        if base.commit == base.start:
-            return base
-        self._publish(base, MeshChange(self.clone.subject(base.commit), {}), base.unfinished.paths)
-        return Base.at_head(self.clone)
+        return update_main(self.clone)
 
     def find_proposal(self, kind: RemovalCommit) -> PushedBranch | None:
         return find_proposal(self.clone, lambda change: self._kind_of(change) is kind)
@@ -95,27 +82,13 @@ class StageCommits(Struct, frozen=True):
             write(before)
             after = open_mesh(worktree.folder, like=before)
         files = changes_between(before, after)
-        # A trust root differs each time that it is signed, so the killed run's cannot be compared.
-        signed = [path for path in files if path.startswith("trust/")] if self._was_killed() else []
-        change = MeshChange(f"{kind} {self.old}", files, drafts=files_on_disk(self.clone.folder, signed))
+        # On main, an unsigned trust root would block all deployments.
+        needs_signatures = PENDING_ROOT_PATH in files
+        change = MeshChange(f"{kind} {self.old}", files, pull_request=needs_signatures)
         require_separable(base, change)
         before_push()
-        self._publish(base, change, files)
-
-    def _publish(self, base: Base, change: MeshChange, paths: Collection[str]) -> None:
-        # On main, an unsigned trust root would block all deployments.
-        needs_signatures = PENDING_ROOT_PATH in paths
-        proposal = publish(base, replace(change, pull_request=needs_signatures))
-        self.clone.run_git("config", "--unset", _KILLED_RUN)
-        if proposal:
+        if proposal := publish(base, change):
             raise _awaits_merge(proposal, *([f"on that branch, {SIGN_HINT}"] if needs_signatures else []))
-
-    def _is_left_by_killed_run(self, change: CommittedChange) -> bool:
-        has_only_stage_files = all(path.startswith(_STAGE_FILES) for path in change.paths)
-        return self._was_killed() and has_only_stage_files and self._kind_of(change) is not None
-
-    def _was_killed(self) -> bool:
-        return git_output(self.clone.folder, "config", _KILLED_RUN) is not None
 
     def _kind_of(self, change: CommittedChange) -> RemovalCommit | None:
         if not all(self.old in side.mesh.nodes for side in (change.before, change.after)):

@@ -104,7 +104,7 @@ def init(
     name = _option_or_prompt(name, "--name", validate=_validate_name)
     domain = _option_or_prompt(domain, "--domain")
     forge = _option_or_prompt(forge, "--forge", _FORGES)
-    # Scripts for 0.2.0 expect GitHub's deploy workflow. It does nothing until it gets the controller key.
+    # GitHub's deploy workflow does nothing until it gets the controller key, so a mesh can switch later.
     ci = ci_files(forge, deploy=controller == "ci" or forge == "github")
     origin = _option_or_prompt(origin, "--origin")
     mailbox = mailbox or (

@@ -231,7 +231,7 @@ COMMANDS = [
     PublishingCommand("upgrade", "mesh.yaml", 75),
     PublishingCommand("forge_setup", "mesh.yaml", 75),
     PublishingCommand("node_add", "nodes/thebes.yaml", 0, resumes_commits=False),
-    PublishingCommand("node_remove", "nodes/sparta.yaml", 75),
+    PublishingCommand("node_remove", "nodes/sparta.yaml", 75, resumes_commits=False),
     PublishingCommand("node_remove_lost", "nodes/sparta.yaml", 75, resumes_commits=False),
     PublishingCommand("recover", "nodes/sparta.yaml", 1),
     PublishingCommand("start", "mesh.yaml", 1, resumes_commits=False),

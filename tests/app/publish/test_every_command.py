@@ -134,7 +134,6 @@ def test_unpushed_commits_are_recognised_by_content(attempt, command):
     world, start = attempt.world, git(attempt.world.mesh, "rev-parse", "HEAD")
     run(attempt, command)
     git(world.bare, "update-ref", "refs/heads/main", start)
-    git(world.mesh, "config", "gitmesh.removal", "Retire sparta")
     git(world.mesh, "commit", "-q", "--amend", "-m", "Another subject")
     own = git(world.mesh, "rev-parse", "HEAD")
 

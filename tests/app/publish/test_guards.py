@@ -9,7 +9,7 @@ from gitmesh.app.publish.commit_check import CommitRefusedError
 from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.publish.edit_scope import affected_services, publish_all_changes
 from gitmesh.app.publish.labels import unedited_commit
-from gitmesh.app.publish.last_edit import is_last_edit, remember_edit, uncommitted_edit
+from gitmesh.app.publish.last_edit import remember_edit, uncommitted_edit
 from gitmesh.app.publish.publisher import MeshChange, PushFailedError, commit_without_push, publish
 from gitmesh.app.publish.pull_requests import find_proposal
 from gitmesh.app.publish.scratch import CompetingEditError
@@ -302,10 +302,7 @@ def test_a_commit_with_one_more_key_is_not_recognised(team):
 
 
 def test_the_last_edit_is_recognised_only_without_other_work(team):
-    def committed(files):
-        return CommittedChange(team.clone, start, team.commit(files))
-
-    start, log = team.clone.head(), WriteLog()
+    log = WriteLog()
     log.folder, log.before, log.after = team.mesh, {GITEA: FILES[GITEA].encode()}, {GITEA: WORKERS.encode()}
     remember_edit(log, "set", "Set")
     write_mesh(team.mesh, {GITEA: f"{WORKERS}# mine\n"})
@@ -313,12 +310,8 @@ def test_the_last_edit_is_recognised_only_without_other_work(team):
     write_mesh(team.mesh, {GITEA: WORKERS})
     assert uncommitted_edit(team.mesh).title == "Set"
 
-    own = committed({GITEA: WORKERS})
-    assert is_last_edit("set", own) and not is_last_edit("move", own)
-    assert not is_last_edit("set", committed({GITEA: f"{WORKERS}# mine\n"}))
-    write_mesh(team.mesh, {GITEA: WORKERS})
+    team.commit({GITEA: WORKERS})
     assert uncommitted_edit(team.mesh) is None  # it would undo the operator's commit
-    assert not is_last_edit("set", committed({"mine.txt": "Mine\n"}))
 
 
 def test_the_wait_covers_every_service_that_a_commit_may_affect(team):

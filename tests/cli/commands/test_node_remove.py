@@ -158,7 +158,7 @@ def test_missing_options_and_conflicts_change_nothing(world: World) -> None:
     assert git(world.bare, "rev-parse", "main") == commit and not git(world.mesh, "status", "--porcelain")
 
 
-def test_stage_is_proposed_once_even_after_a_kill(world: World) -> None:
+def test_stage_is_proposed_once(world: World) -> None:
     hook, clone = world.bare / "hooks/pre-receive", OperatorClone(world.mesh)
     hook.write_text("#!/bin/sh\n! grep -q refs/heads/main || { echo protected branch; exit 1; }\n")
     hook.chmod(0o755)
@@ -166,8 +166,6 @@ def test_stage_is_proposed_once_even_after_a_kill(world: World) -> None:
     def write(main: Checkout) -> None:
         write_mesh(main, Removal.of(main, OLD, NEW).with_services_moved())
 
-    write(open_mesh(world.mesh))  # as 0.4.0 did before it was killed
-    git(world.mesh, "config", "gitmesh.removal", f"Move the services of {OLD}")
     for each in (write, pytest.fail):
         with pytest.raises(OperatorNeededError):
             StageCommits(clone, OLD).publish(RemovalCommit.SERVICES, each)
