@@ -12,9 +12,8 @@ from msgspec import Struct
 
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.deploy.blockers import find_blocker
+from gitmesh.deploy.blockers import find_blocker, find_reader_blocker
 from gitmesh.deploy.content import bound_files
-from gitmesh.deploy.oversized import SHRINK_HINT, describe_oversized
 from gitmesh.deploy.pending import (
     WARN_BEFORE,
     ApprovalQueue,
@@ -238,8 +237,8 @@ class Reviewer(Struct, frozen=True):
         if refusals:
             raise UnresolvedMainError(refusals, state.tree.files)
         files = bound_files(composed)
-        if oversized := describe_oversized(files):
-            raise UnsignableError(oversized, SHRINK_HINT)
+        if unreadable := find_reader_blocker(self.origin, state, files):
+            raise UnsignableError(unreadable.message, unreadable.command)
         approval = self._new_approval(state, base, files, state.source, pending)
         if base.covers(state, approval) and not self._needs_reapproval(remote_state, base):
             return None

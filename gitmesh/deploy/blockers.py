@@ -8,11 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from gitmesh.core.model.format_versions import FORMAT
-from gitmesh.core.model.mesh import Mesh
-from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.seats import awaits_root
 from gitmesh.deploy.commit_refusals import hidden_revocations, unsigned_role_moves
 from gitmesh.deploy.content import approved_slice
@@ -45,6 +42,10 @@ class Blocker(Struct, frozen=True):
     refused: bool = False
 
 
+ONLY_RENEWED = Blocker("the mesh needs an upgrade, so its deployment is only renewed", UPGRADE_COMMAND)
+"""Main has no changes, but deploying it would change the format."""
+
+
 def find_blocker(state: RemoteState) -> Blocker | None:
     """Return the trust problem that blocks approval of a commit that resolves, or None."""
     unsigned = awaits_root(state.mesh) or _describe_early_rotation(state)
@@ -71,29 +72,6 @@ def find_reader_blocker(origin: Origin, state: RemoteState, files: Mapping[str, 
     old, new = state.head.trusted.root.roles, state.trusted.root.roles
     is_recovery = not names_old_release(state.mesh) and (old.vault, old.deployer) != (new.vault, new.deployer)
     return None if is_recovery else _outdated_nodes_blocker(origin, state)
-
-
-def find_approval_blocker(
-    origin: Origin, tip: Mesh, state: RemoteState, resolution: Resolution | None, files: Mapping[str, bytes]
-) -> Blocker | None:
-    """Return why nodes could not read the approved commit in `state`, or None if they can.
-
-    The commit may be older than main's `tip`. A renewal has no `resolution`. Raises `DamagedRepoError`.
-    """
-    if resolution is None:
-        return None
-    # A node that main has since revoked or paused must not block the approval of that change. But main is
-    # unsigned, so it must not undo a revocation that operators have signed.
-    revoked = {name: each for name, each in state.mesh.nodes.items() if each.state == "revoked"}
-    state = replace(state, mesh=replace(state.mesh, nodes={**tip.nodes, **revoked}))
-    blocker = find_reader_blocker(origin, state, files)
-    if blocker is None:
-        return None
-    message = (
-        f"commit {state.commit[:12]} is approved and must be deployed first (gitmesh approve --anew --key "
-        f"FILE approves main instead), but {blocker.message}"
-    )
-    return replace(blocker, message=message)
 
 
 def _outdated_nodes_blocker(origin: Origin, state: RemoteState) -> Blocker | None:
@@ -124,7 +102,7 @@ def _old_mesh_blocker(state: RemoteState) -> Blocker | None:
     if not is_maintenance(before, after, state.record):
         return Blocker(upgrade_refusal(state.mesh).message, UPGRADE_COMMAND, refused=True)
     if before.files == after.files and is_old_format(state.head.deploy.formats):
-        return Blocker("the deployment has an old format, so it is only renewed", UPGRADE_COMMAND)
+        return ONLY_RENEWED
     return None
 
 

@@ -24,10 +24,9 @@ from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.model.rollout import ModuleRollout
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.blockers import (
+    ONLY_RENEWED,
     SIGN_ROOT_COMMAND,
-    UPGRADE_COMMAND,
     Blocker,
-    find_approval_blocker,
     find_blocker,
     find_reader_blocker,
     pending_root_in,
@@ -177,8 +176,7 @@ class Controller(Struct, frozen=True):
         if not (refusals or blocker):
             build = partial(self._build_files, remote_state)
             files, refusals = compose_or_refuse(resolution, remote_state.tree.files, build)
-        by_nodes = find_reader_blocker(self._remote, remote_state, files)
-        if by_nodes:
+        if by_nodes := find_reader_blocker(self._remote, remote_state, files):
             blocker, files = by_nodes, {}
         result = DeployResult(
             commit=remote_state.commit,
@@ -196,10 +194,8 @@ class Controller(Struct, frozen=True):
             result = replace(result, held=Blocker(*advice, refused=True))
         if merge_approves(root, self.key.public_text):
             return self._approve_and_publish(remote_state, result, files)
-        if blocker and not by_nodes:
-            return self._renew(remote_state, result)
         queue = fetch_pending(self._remote, root, remote_state.least_approval)
-        if by_nodes:
+        if blocker:
             return self._publish_renewal_only(remote_state, result, queue)
         return self._publish_approved(remote_state, result, bound_files(files), queue)
 
@@ -356,10 +352,6 @@ class Controller(Struct, frozen=True):
                     "sign it",
                     _APPROVE,
                 )
-            elif by_nodes := find_approval_blocker(
-                self._remote, remote_state.mesh, found.state, found.resolution, found.files
-            ):
-                blocker = by_nodes
             else:
                 return self._publish_first(found, result, more=len(queue.approvals) > 1)
         return self._renew(remote_state, replace(result, held=blocker), is_main=is_same)
@@ -531,7 +523,7 @@ def _mark_of(document: Approval | Deploy) -> HighWaterMark:
 def _main_blocker(remote_state: RemoteState) -> Blocker | None:
     """Return the trust problem that blocks approval of main, naming main's commit, or None."""
     found = find_blocker(remote_state)
-    if found is None or (found.command == UPGRADE_COMMAND and not found.refused):
+    if found is None or found is ONLY_RENEWED:
         return found
     return replace(found, message=f"commit {remote_state.commit[:12]} on main is blocked: {found.message}")
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from gitmesh.app.ci_files.generate import pins_version
+from gitmesh.app.edits.converted_files import upgrade_changes
 from gitmesh.app.edits.lost_data import clear_confirmations, restore_services
 from gitmesh.app.edits.lost_moves import call_off
 from gitmesh.app.edits.save_edits import Changes, changes_between
@@ -12,11 +14,17 @@ from gitmesh.app.roles.seats import CONTROLLER, GIT, find_holder, host_git, take
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.backup import CREDENTIAL
 from gitmesh.core.model.mesh import LOST_ORPHANS
+from gitmesh.repo.conversions.releases import names_old_release
 from gitmesh.trust.sops_rules import RULES
 
 
 def with_roles_moved(checkout: Checkout, plan: RecoveryPlan) -> Checkout:
-    """Return the mesh with the lost nodes revoked, their moves called off, and their seats taken over."""
+    """Return the mesh with the lost nodes revoked, their moves called off, and their seats taken over.
+
+    An old mesh is also upgraded, because the new machine runs this release.
+    """
+    if names_old_release(checkout.mesh):
+        checkout = checkout.with_files(upgrade_changes(checkout))
     revoked = (revoked_file(checkout, name) for name in plan.lost)
     after = call_off(checkout, plan.returned).with_files({each.path: each.blob for each in revoked})
     for name in plan.gone if plan.lost_orphans_below else ():
@@ -58,7 +66,8 @@ def replaces_keys(change: CommittedChange, plan: RecoveryPlan) -> bool:
         return False
     before, after = change.before, change.after
     edits = changes_between(before, after)
-    return edits.keys() == change.paths and edits == key_changes(before, after, plan)
+    paths = {path for path in change.paths if not (plan.upgrades and pins_version(path))}
+    return edits.keys() == paths and edits == key_changes(before, after, plan)
 
 
 def requests_data(change: CommittedChange, plan: RecoveryPlan) -> bool:

@@ -44,15 +44,15 @@ class RecoveryPlan(Struct, kw_only=True):
     """Whether `host` is the vault's surviving machine, which keeps its data and its node and vault keys."""
     old_controller_keys: tuple[str, ...] = ()
     lost_orphans_below: int = 0
-    """The number of the first orphan that cannot be on a lost disk, or 0 if the format cannot record that."""
+    """The number of the first orphan that cannot be on a lost disk."""
+    upgrades: bool = False
+    """Whether the mesh is old, so that the recovery also upgrades it and the surviving nodes."""
     returned: tuple[ReturnedMove, ...] = ()
     if_arrived: dict[str, LostService | None] = {}
     """By service whose data was leaving a lost node, what remains to be done if that move has arrived."""
     old_copies: tuple[str, ...] = ()
     """What happens to each old copy in whose place a service starts empty."""
     done: list[str] = []
-    commit: str = ""
-    """The commit that 0.4.0 took off main to propose it. Its push may have failed."""
     proposal: str = ""
     """The pull request that the current stage waits for."""
 

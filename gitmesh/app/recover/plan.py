@@ -56,11 +56,11 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.behind_proxy import proxy_port
-from gitmesh.core.model.format_versions import V0_5, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.host.backup.mesh_repository import OUTAGES
 from gitmesh.host.backup.restic import BackupError, BackupStorage
+from gitmesh.repo.conversions.releases import names_old_release
 from gitmesh.repo.git.objects import read_files
 from gitmesh.repo.git.run import RepoError
 from gitmesh.trust.errors import VerificationError
@@ -386,7 +386,8 @@ def _plan(
         unverified=unverified,
         is_intact=is_intact,
         old_controller_keys=tuple(newest_root(checkout.files).root.roles.deployer.keys),
-        lost_orphans_below=checkout.record.next_orphan if can_read(resolution.formats, V0_5) else 0,
+        lost_orphans_below=checkout.record.next_orphan,
+        upgrades=names_old_release(mesh),
     )
     if is_intact:
         _check_takeover(plan, checkout)

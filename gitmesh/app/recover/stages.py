@@ -9,7 +9,8 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from gitmesh import fsops
+from gitmesh import __version__, fsops
+from gitmesh.app.ci_files.generate import pinned_version_changes
 from gitmesh.app.edits.data_outcomes import dump_advice
 from gitmesh.app.edits.lost_data import LostService, clear_confirmations, restore_services
 from gitmesh.app.edits.lost_moves import unarrived_data
@@ -18,6 +19,7 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.deploy_keys import update_node_keys
 from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root, load_root_chain
 from gitmesh.app.log import warn
+from gitmesh.app.nodes.install import Survey, upgrade_host
 from gitmesh.app.nodes.remote_enrol import enrol_on
 from gitmesh.app.publish.base import Base, update_main
 from gitmesh.app.publish.publisher import MeshChange, publish
@@ -84,6 +86,7 @@ class MeshRecovery(Struct, frozen=True):
             "git": self._restore_git,
             "roles": self._move_roles,
             "keys": self._replace_keys,
+            "upgraded": self._upgrade_survivors,
             "keys-pushed": self._push_keys,
             "vault": self._restore_vault,
             "started": self._start_node,
@@ -194,15 +197,25 @@ class MeshRecovery(Struct, frozen=True):
         if not plan.is_intact:
             reencrypt_storage_credential(self._open(), self.options.recovery_key)
 
+    def _upgrade_survivors(self) -> None:
+        """Install this release on the nodes of an old mesh, which could not read the new deployment."""
+        for node in self.plan.survivors if self.plan.upgrades else ():
+            self._announce(f"Install gitmesh {__version__} on {node}.")
+            try:
+                upgrade_host(Survey.of(find_node(self._open(), node, self.plan.host)), self.on_step)
+            except CommandError as error:
+                fix = f"gitmesh upgrade {node} --repo {shlex.quote(str(self.folder))}"
+                warn(f"warning: {node} keeps its last deployment: {error.message}\nlater, run: {fix}")
+
     def _push_keys(self) -> None:
         plan, clone = self.plan, OperatorClone(self.folder)
-        if plan.commit and not (plan.proposal or self._has_new_keys(self._open())):
-            clone.fast_forward(plan.commit)
         base = update_main(clone, partial(replaces_keys, plan=plan))
         committed, written = open_mesh(self.folder, base.commit), self._open()
         if not self._has_new_keys(written):  # they left the clone with their pull request
             raise self._missing_keys_error(clone)
         files = {} if self._has_new_keys(committed) else key_changes(committed, written, plan)
+        if files and plan.upgrades:
+            files = {**files, **pinned_version_changes(self.folder, base.commit)}
         self._publish(base, f"replace {', '.join(plan.gone) or 'the git host'}", files)
 
     def _missing_keys_error(self, clone: OperatorClone) -> CommandError:

@@ -15,7 +15,7 @@ from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity, esca
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.refusal import Code
 from gitmesh.deploy.agenda import Agenda, Reviewer, UnsignableError
-from gitmesh.deploy.blockers import find_approval_blocker, find_blocker, find_reader_blocker
+from gitmesh.deploy.blockers import ONLY_RENEWED, find_blocker, find_reader_blocker
 from gitmesh.deploy.content import SIGNED_PATHS
 from gitmesh.deploy.irreversible import unverified_slice
 from gitmesh.deploy.remote_state import Origin, RemoteState
@@ -126,7 +126,9 @@ def main_conditions(
         return conditions(
             Reason.MAIN_REFUSED, f"does not resolve: {refusals[0].subject}: {refusals[0].message}{more}"
         )
-    if blocker := find_blocker(main):
+    if (blocker := find_blocker(main)) is ONLY_RENEWED:
+        return []
+    if blocker:
         reason = Reason.MAIN_REFUSED if blocker.refused else Reason.AWAITS_APPROVAL
         return conditions(reason, f"is not deployed: {blocker.message}: {blocker.command}")
     if agenda is not None and any(each.signatures_needed for each in agenda.all[:1]):
@@ -143,10 +145,6 @@ def main_conditions(
         return []
     with origin.lock():
         hold = find_reader_blocker(origin, main, files)
-        for first in agenda.pending[:1] if agenda else ():
-            hold = hold or find_approval_blocker(
-                origin, main.mesh, first.state, first.resolution, first.files
-            )
     if hold is not None:
         return conditions(Reason.AWAITS_DEPLOY, f"is held back: {hold.message}")
     if why := _why_no_controller(main, head, node_of(resolution.holders.get("mesh-controller", ""))):

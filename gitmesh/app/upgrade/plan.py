@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from msgspec import Struct
@@ -11,7 +11,7 @@ from gitmesh import __version__
 from gitmesh.app.checks.check import check_checkout
 from gitmesh.app.checks.stages import check_stages
 from gitmesh.app.ci_files.generate import pinned_version_changes, pins_version
-from gitmesh.app.edits.save_edits import edit_errors
+from gitmesh.app.edits.converted_files import upgrade_changes
 from gitmesh.app.errors import RefusedError, UsageError
 from gitmesh.app.log import warn
 from gitmesh.app.names import matching_ids
@@ -22,15 +22,12 @@ from gitmesh.app.remote.access import require_real_mesh
 from gitmesh.app.status.query import status_errors
 from gitmesh.app.upgrade.nodes import InspectedNode, NodeHealth, Readiness, fetch_health, inspect_node
 from gitmesh.app.workspace.arguments import require_node
-from gitmesh.app.workspace.bundled_jobs import has_bundled_host_jobs
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.converted_files import convert_files
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.core.model.format_versions import FIRST_RELEASE, can_read
+from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.refusal import Refusal
-from gitmesh.core.resolve.grants import HOST_JOB, host_jobs, lacking_host_job_grant
-from gitmesh.repo.yaml.edit import add, put
+from gitmesh.repo.conversions.old_meshes import RETIRED_FILES
 from gitmesh.text.safe import safe
 
 COMMIT_TITLE = f"Upgrade gitmesh to {__version__}"
@@ -41,7 +38,7 @@ _CENTRAL_SEATS = ("mesh-vault", "mesh-git", "mesh-controller")
 class UpgradePlan(Struct, frozen=True):
     """The `nodes` in upgrade order, and the `files` to commit once all of them are ready.
 
-    `refusals` are what the new format would refuse. Nothing is installed or committed until they are fixed.
+    `refusals` are what the new format would refuse.
     """
 
     checkout: Checkout
@@ -53,7 +50,12 @@ class UpgradePlan(Struct, frozen=True):
     @property
     def has_changes(self) -> bool:
         is_due = bool(self.files) or any(each.state is Readiness.OUTDATED for each in self.nodes)
-        return is_due and not self.refusals
+        return is_due and not self.is_blocked
+
+    @property
+    def is_blocked(self) -> bool:
+        """Return whether something must be fixed first. Until then, no node is touched."""
+        return bool(self.refusals or self.left_behind)
 
     @property
     def left_behind(self) -> list[str]:
@@ -62,13 +64,6 @@ class UpgradePlan(Struct, frozen=True):
         if self.is_whole_mesh:  # a node that was upgraded in another way does not hold back the format
             skipped = [each for each in skipped if each.version != __version__]
         return [each.name for each in skipped]
-
-    def is_postponed(self, node: str) -> bool:
-        """Return whether this central node must wait for a node that precedes it."""
-        if not self.is_whole_mesh or node not in _central_nodes(self.checkout):
-            return False
-        order = [each.name for each in self.nodes]
-        return any(order.index(each) < order.index(node) for each in self.left_behind)
 
 
 def plan_upgrade(
@@ -116,27 +111,19 @@ def update_for_upgrade(clone: OperatorClone) -> Base:
     """Update main, keeping the unpushed commit of an earlier upgrade."""
 
     def selects_version(change: CommittedChange) -> bool:
-        others = {path for path in change.paths if not pins_version(path)}
+        others = {path for path in change.paths if not pins_version(path)} - RETIRED_FILES
         if "mesh.yaml" in others:
-            converted = convert_files(change.before)
-            others -= {path for path in others if _only_keeps_meaning(change, path, converted)}
+            converted = upgrade_changes(change.before)
+            others -= {path for path in converted if converted[path] == change.after.files.get(path)}
         return bool(change.paths) and all(change.edits_only(path, ["gitmesh"]) for path in others)
 
     return update_main(clone, selects_version)
 
 
-def _only_keeps_meaning(change: CommittedChange, path: str, converted: Mapping[str, bytes]) -> bool:
-    """Return whether the commit only converts the file, or grants its host jobs."""
-    before, after = converted.get(path, change.before.files.get(path)), change.after.files.get(path)
-    if before is None or not path.startswith(("assignments/", "spreads/")):
-        return path in converted and after == before
-    return after in (before, _with_grant(path, before))
-
-
 def open_main(clone: OperatorClone, revision: str) -> Checkout:
     """Open main at `revision`. Raise `RefusedError` if this gitmesh would downgrade the mesh."""
     checkout = open_mesh(clone.folder, revision).require_settings()
-    if not can_read(__version__, checkout.mesh.gitmesh or FIRST_RELEASE):
+    if checkout.mesh.gitmesh and not can_read(__version__, checkout.mesh.gitmesh):
         raise RefusedError(
             f"the mesh uses gitmesh {checkout.mesh.gitmesh}, which is newer than the local {__version__}",
             "pipx install --force .  # in a clone of that gitmesh version",
@@ -149,11 +136,7 @@ def release_changes(main: Checkout) -> tuple[dict[str, bytes | None], tuple[Refu
 
     Raises `RefusedError` if main cannot deploy in its present format either.
     """
-    converted = convert_files(main)
-    changes: dict[str, bytes | None] = {**converted, **_host_job_grants(main, converted)}
-    if main.mesh.gitmesh != __version__:
-        with edit_errors("mesh.yaml"):
-            changes["mesh.yaml"] = put(main.files["mesh.yaml"], ["gitmesh"], __version__)
+    changes = upgrade_changes(main)
     # The second stage finds what would block every deployment after the upgrade's own.
     refusals = check_stages(main, lambda each: each.preview(changes), lambda each: each)
     if not refusals:
@@ -163,35 +146,9 @@ def release_changes(main: Checkout) -> tuple[dict[str, bytes | None], tuple[Refu
     return {}, refusals
 
 
-def _host_job_grants(main: Checkout, converted: Mapping[str, bytes]) -> dict[str, bytes]:
-    """Return the assignment and spread files with `host-job`, for the jobs that are deployed or bundled."""
-    lacking = lacking_host_job_grant(main.mesh)
-    commit = main.deployed_commit() if lacking else None
-    deployed = open_mesh(main.folder, commit, like=main).mesh if commit else None
-    files = {**main.files, **converted}
-    changes: dict[str, bytes] = {}
-    for each in lacking:
-        if each.at.file in changes:
-            continue
-        running = deployed.modules.get(each.module) if deployed and each.id in deployed.assignments else None
-        if (running and host_jobs(running)) or has_bundled_host_jobs(main, main.mesh.modules[each.module]):
-            changes[each.at.file] = _with_grant(each.at.file, files[each.at.file])
-    return changes
-
-
-def _with_grant(path: str, blob: bytes) -> bytes:
-    with edit_errors(path):
-        return add(blob, "grants", HOST_JOB)
-
-
 def _upgrade_order(checkout: Checkout) -> list[str]:
     """Return the enrolled nodes by name, with the central nodes last."""
-    mesh = checkout.mesh
-    rank = {name: position for position, name in enumerate(_central_nodes(checkout), 1)}
+    mesh, holders = checkout.mesh, checkout.record.holders
+    rank = {node_of(holders[seat]): at for at, seat in enumerate(_CENTRAL_SEATS, 1) if seat in holders}
     members = [name for name, node in mesh.nodes.items() if node.is_member]
     return sorted(members, key=lambda name: (rank.get(name, 0), name))
-
-
-def _central_nodes(checkout: Checkout) -> list[str]:
-    holders = checkout.record.holders
-    return [node_of(holders[seat]) for seat in _CENTRAL_SEATS if seat in holders]

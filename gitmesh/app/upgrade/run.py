@@ -57,14 +57,12 @@ _AFTER_SYNC = {
 def run_upgrade(
     plan: UpgradePlan, minutes: int, on_progress: Callable[[str], None], on_step: StepCallback
 ) -> UpgradeResult:
-    """Upgrade what can be upgraded, waiting up to `minutes` for the deployment. Raises `CommandError`."""
+    """Upgrade the nodes and the mesh, waiting up to `minutes` for the deployment. Raises `CommandError`."""
     checkout, formats = plan.checkout, plan.checkout.record.formats
-    if plan.refusals:
+    if plan.is_blocked:
         return UpgradeResult(UpgradeOutcome.INCOMPLETE, plan.nodes, formats)
     with status_errors(checkout.folder):
         nodes = [_upgrade_if_possible(plan, node, on_progress, on_step) for node in plan.nodes]
-        if plan.left_behind:
-            return UpgradeResult(UpgradeOutcome.INCOMPLETE, nodes, formats)
         if not plan.is_whole_mesh:
             return UpgradeResult(UpgradeOutcome.UPGRADED, nodes, formats)
         if proposal := _publish_commit(plan, on_progress):
@@ -79,7 +77,7 @@ def run_upgrade(
 def _upgrade_if_possible(
     plan: UpgradePlan, node: InspectedNode, on_progress: Callable[[str], None], on_step: StepCallback
 ) -> InspectedNode:
-    if node.survey is None or plan.is_postponed(node.name):
+    if node.survey is None:
         return node
     install_and_verify(plan.checkout, node.name, node.survey, on_progress, on_step)
     on_progress(f"{node.name} runs gitmesh {__version__}")

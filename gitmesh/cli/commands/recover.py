@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from gitmesh import __version__
 from gitmesh.app.errors import CommandError, DeclinedError, UsageError
 from gitmesh.app.nodes import proxy_setup
 from gitmesh.cli.change_options import operation_options
@@ -210,6 +211,8 @@ def _describe(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
         yield f"{plan.node} keeps its vault, and runs the controller with a new key."
     if plan.hosts_git:
         yield "It will host git and the controller. The repository returns to the time of the backup."
+    if plan.upgrades:
+        yield f"The mesh and its surviving nodes are upgraded to gitmesh {__version__}."
     for each in plan.services:
         actions = {
             f"moves to {plan.node}": each.target != each.id and not each.is_redundant,

@@ -40,8 +40,9 @@ def upgrade(names: Sequence[str], dry_run: bool, yes: bool, wait: int, repo: Pat
     Pass NODE to upgrade only that node and commit nothing. To update container images, use `gitmesh image
     update` instead.
 
-    Run the command again to resume. It exits with 1 if a node is left behind or unhealthy, or if the new
-    format needs fixes, and with 75 if it is waiting for a merge, an approval or a deployment.
+    Run the command again to resume. It changes no node while one is unreachable or blocked, or the mesh
+    needs fixes. It exits with 1 in those cases or if the mesh is unhealthy, and with 75 if it is waiting
+    for a merge, an approval or a deployment.
     """
     from gitmesh.app.upgrade.plan import plan_upgrade
     from gitmesh.app.upgrade.run import UpgradeOutcome, UpgradeResult, run_upgrade

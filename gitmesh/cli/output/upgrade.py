@@ -11,7 +11,7 @@ from gitmesh import __version__
 from gitmesh.app.upgrade.nodes import Readiness
 from gitmesh.app.upgrade.plan import UpgradePlan
 from gitmesh.app.upgrade.run import UpgradeOutcome, UpgradeResult
-from gitmesh.core.model.format_versions import FIRST_RELEASE
+from gitmesh.repo.conversions.releases import FIRST_RELEASE
 from gitmesh.report.refusals.json import refused_result
 from gitmesh.report.refusals.terminal import render
 from gitmesh.text.wording import join_with_and
@@ -23,9 +23,7 @@ def describe_plan(plan: UpgradePlan) -> Iterator[str]:
     for node in plan.nodes:
         action = str(node.state)
         if node.state is Readiness.OUTDATED:
-            action = (
-                "postponed until the nodes above are ready" if plan.is_postponed(node.name) else "install"
-            )
+            action = "install"
         elif node.obstacles and node.name not in plan.left_behind:
             action += ", but its last report has this version"
         yield f"  {node.name:{width}}  {node.version or 'unknown':7}  {action}"
@@ -55,9 +53,9 @@ def describe_result(plan: UpgradePlan, result: UpgradeResult) -> Iterator[str]:
             yield "dry run: nothing was changed"
         case UpgradeOutcome.INCOMPLETE if plan.refusals:
             yield f"gitmesh {__version__} would refuse the mesh, so nothing was changed"
-            yield "deploy the fixes above, then run this command again"
+            yield "push the fixes above to main, then run this command again"
         case UpgradeOutcome.INCOMPLETE:
-            yield f"could not upgrade {join_with_and(plan.left_behind)}, so mesh.yaml and CI are unchanged"
+            yield f"cannot upgrade {join_with_and(plan.left_behind)}, so nothing was changed"
             yield "fix the problems above, then run this command again"
         case UpgradeOutcome.AWAITS_MERGE:
             yield "the nodes are upgraded; merge the pull request to finish"

@@ -18,6 +18,9 @@ from gitmesh.core.model.refusal import At, Code, Fix, Refusal
 from gitmesh.repo.conversions.releases import FIRST_RELEASE
 from gitmesh.trust.sops_rules import RULES
 
+RETIRED_FILES = frozenset({"catalogue-ratchet.yaml"})
+"""The files that no release reads any longer. The upgrade deletes them."""
+
 
 class MeshFiles(Struct, frozen=True):
     files: Mapping[str, bytes]

@@ -54,7 +54,7 @@ def with_scheduler(declaration):
 
 def rollout_from(lead, replica):
     stages = (Stage(LEAD_STAGE, (lead,)), Stage(REPLICA_STAGE, (replica,)))
-    return encode_rollouts({"app": ModuleRollout(stages, since=1)}, 1, staged=True)
+    return encode_rollouts({"app": ModuleRollout(stages, since=1)}, 1)
 
 
 HELD, LEADING = rollout_from("delphi", "athens"), rollout_from("athens", "delphi")
