@@ -1,7 +1,4 @@
-"""What the nodes, the edges and the vault have confirmed about the deployed revisions. Pure.
-
-Reports before format 0.7.0 have no confirmations. Only this module infers them from the rest of a report.
-"""
+"""What the nodes, the edges and the vault have confirmed about the deployed revisions. Pure."""
 
 from __future__ import annotations
 
@@ -10,14 +7,13 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from gitmesh.assess.serving import Serving, serving_version
-from gitmesh.assess.status import APPLIED, BEHIND, PAUSED, STALE, STOPPED, UNKNOWN, MeshStatus, NodeStatus
+from gitmesh.assess.status import BEHIND, PAUSED, STALE, STOPPED, UNKNOWN, MeshStatus, NodeStatus
 from gitmesh.core.model import codec
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue, waiting_condition
-from gitmesh.core.model.confirmation import Confirmations, CopyConfirmation, CopyState
+from gitmesh.core.model.confirmation import Confirmations, CopyConfirmation
 from gitmesh.core.model.declaration import MESH_MODULE, Declaration
 from gitmesh.core.model.revision import copy_digest, request_digest, secret_version
 from gitmesh.core.model.rotation import Phase
-from gitmesh.core.model.service_outcomes import ConfigResult
 from gitmesh.trust.documents import Slice
 from gitmesh.trust.vault_index import VaultIndex
 
@@ -29,7 +25,7 @@ def confirmed_copy(status: MeshStatus, node: NodeStatus, id_: str) -> CopyConfir
     """Return what the node confirms about the copy's deployed revision, or None."""
     if not node.has_accepted(status.seq) or node.assignments.get(id_, UNKNOWN) in UNREPORTED_STATES:
         return None
-    return _infer_copy(status, node, id_) if node.confirmed is None else node.confirmed.copies.get(id_)
+    return node.confirmed.copies.get(id_) if node.confirmed else None
 
 
 def has_routes(status: MeshStatus, node: NodeStatus, edge: str, lead: str) -> bool | None:
@@ -39,10 +35,12 @@ def has_routes(status: MeshStatus, node: NodeStatus, edge: str, lead: str) -> bo
     """
     if lacks_certificate(node, lead):
         return False
-    if node.confirmed is None or node.confirmed.routes is None:
+    if node.confirmed is None:
+        return None
+    if node.confirmed.routes is None:
         is_current = node.has_accepted(status.seq) and serving_version(node, edge) is Serving.CURRENT
         has_all = all(each.reason is not Reason.AWAITS_CERTIFICATE for each in node.conditions)
-        return (is_current and (has_all or node.confirmed is None)) or None
+        return (is_current and has_all) or None
     uses = (each for each in status.uses if each.route and each.consumer == lead)
     routes = (f"{lead}.{each.requirement}" for each in uses if each.provider == status.lead_of(edge))
     return all(each in node.confirmed.routes for each in routes)
@@ -51,21 +49,6 @@ def has_routes(status: MeshStatus, node: NodeStatus, edge: str, lead: str) -> bo
 def lacks_certificate(node: NodeStatus, lead: str) -> bool:
     """Return whether an edge on the node has the service's route, but waits for a certificate."""
     return any((each.reason, each.on) == (Reason.AWAITS_CERTIFICATE, lead) for each in node.conditions)
-
-
-def _infer_copy(status: MeshStatus, node: NodeStatus, id_: str) -> CopyConfirmation:
-    """Return what an older report shows. It has no secrets' versions, and a site's answer since 0.6.0."""
-    state = node.assignments[id_]
-    # A condition about something else, such as a nightly job, also determines the state.
-    is_explained = any(each.subject == id_ for each in node.conditions)
-    if state != APPLIED and not (is_explained and serving_version(node, id_) is Serving.CURRENT):
-        return CopyConfirmation("", CopyState.STOPPED if state == STOPPED else CopyState.TRIED)
-    outcomes = node.outcomes.get(id_)
-    if not (outcomes and id_ in status.services and status.services[id_].has_page):
-        return CopyConfirmation("", CopyState.RUNNING)
-    has_answered = outcomes[-1].result is ConfigResult.HEALTHY
-    answer = CopyState.ANSWERED if has_answered else CopyState.UNANSWERED
-    return CopyConfirmation("", answer, site_status=outcomes[-1].site_status)
 
 
 def only_declared_revisions(node: NodeStatus, declaration: Declaration) -> NodeStatus:

@@ -47,8 +47,6 @@ class Expectation(Struct, frozen=True, kw_only=True):
     """The providers whose nodes must have applied the deployment, because it asks something new of them."""
     paused: str = ""
     """The node that the change pauses. It must alter no service, because that may never start."""
-    replaces_secret: bool = False
-    """Whether the change supplies a new value for a secret."""
     revoked: Collection[str] = ()
     """The nodes that the change revokes. Their loss does not count if they only had replicas."""
     restores: Mapping[str, str] = {}

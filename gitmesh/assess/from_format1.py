@@ -1,7 +1,7 @@
 """Translates the format 1 report lists `waiting`, `failed`, `stands` and `drift` for status. Pure.
 
-Nodes of release 0.1.0 send only these lists. Later nodes also send conditions, and
-`host.pull.reporting.to_format1` derives their lists. An assignment's state is always read from the lists.
+An assignment's state is always read from the lists, which `host.pull.reporting.to_format1` derives. Earlier
+releases sent no conditions if the mesh named no release, or if a pull applied nothing.
 
 See docs/development/decisions/0030-report-and-alert-by-cause.md.
 """

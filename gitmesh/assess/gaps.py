@@ -31,6 +31,7 @@ class GapKind(StrEnum):
     REPLACED = "replaced"
     PULLING = "pulling"
     UNREPORTED = "unreported"
+    UNCONFIRMED = "unconfirmed"
     CONDITION = "condition"
     NOT_RUNNING = "not-running"
     NOT_REMOVED = "not-removed"
@@ -164,6 +165,11 @@ def _service_gaps(expected: Expectation, evidence: Evidence, selection: Selectio
             yield Gap(GapKind.NOT_RUNNING, id_)
         elif copy.state is CopyState.STOPPED and id_ in expected.running and evidence.is_descendant:
             yield Gap(GapKind.REPLACED, id_, "is stopped")
+    edges = (id_ for each in expected.sites.values() for id_ in status.copies_of(each.edge))
+    parties = {*map(node_of, (*ids, *expected.providers, *edges)), *expected.reporting}
+    for node in status.nodes:
+        if node.node in parties and node.confirmed is None and node.has_accepted(status.seq):
+            yield Gap(GapKind.UNCONFIRMED, node.node)
 
 
 def held_lead_gaps(gaps: Iterable[Gap], evidence: Evidence) -> list[Gap]:

@@ -53,7 +53,7 @@ def known_outcomes(status: MeshStatus | None, kept: KeptOutcomes, id_: str) -> l
 
 
 def change_failure(status: MeshStatus, node: NodeStatus, id_: str) -> Reason | None:
-    """Return why the assignment's deployed change has failed, or None. All formats report this."""
+    """Return why the assignment's deployed change has failed, or None."""
     own = (each for each in node.conditions if each.subject == id_ and each.reason in CHANGE_FAILURES)
     return failure_reason(own) if node.has_accepted(status.seq) else None
 

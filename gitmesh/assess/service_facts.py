@@ -35,8 +35,6 @@ class ServiceFacts(Struct, frozen=True):
     """The containers that publish a port."""
     hosted: tuple[str, ...] = ()
     """The IDs of its databases on hosted servers."""
-    has_page: bool = False
-    """Whether its node requests its front page."""
     is_held_lead: bool = False
     """Whether it takes over from a former lead only in a further deployment of main."""
 
@@ -83,7 +81,6 @@ def service_facts(declarations: Iterable[DeclarationOutline], record: Record) ->
             instance_of=record.of(leads.get(id_, id_)).instance_of,
             with_ports=tuple(name for name, each in spec.containers.items() if each.publish),
             hosted=tuple(hosted.get(id_, ())),
-            has_page=spec.site is not None,
             is_held_lead=spec.awaits_lead,
         )
         for id_, spec in specs.items()

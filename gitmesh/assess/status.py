@@ -17,7 +17,6 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.confirmation import Confirmations
 from gitmesh.core.model.declaration_outline import BackupOutline
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_6, can_read
 from gitmesh.core.model.frozen_text import split_remark
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.ids import module_of
@@ -59,6 +58,7 @@ STATES = (APPLIED, STARTING, HELD, WAITING, FAILED, ROLLED_BACK, PAUSED, STOPPED
 """
 
 
+_UPGRADE = "gitmesh upgrade"
 ALERTS = "alerts"
 """The bundled module whose job sends alerts."""
 RETIRED = "retired"
@@ -115,7 +115,7 @@ class NodeStatus(Struct, frozen=True):
     serving: Collection[str] | None = None
     """The assignments with healthy containers behind their ports, or None if the report does not tell."""
     confirmed: Confirmations | None = None
-    """What the node confirms about the deployed revisions, or None before format 0.7.0."""
+    """What the node confirms about the deployed revisions, or None if its report has no confirmations."""
     outdated: Collection[str] = ()
     """The copies on which it reported with an earlier revision or earlier secrets."""
     lists_copies: bool = True
@@ -238,8 +238,8 @@ class MeshStatus(Struct, frozen=True):
     """Whether the clone's mesh.yaml leaves `request-log` off."""
     lacks_error_excerpts: bool = False
     """Whether the clone's mesh.yaml leaves `error-excerpts` off."""
-    watcher_commands: Sequence[str] = ()
-    """The commands that let another node watch the alerting node, if one could but none does."""
+    watcher_command: str = ""
+    """The command that lets another node watch the alerting node, if one could but none does."""
     is_demo: bool = False
     """Whether the nodes are the demo's folders, which cannot have backups or alerts."""
     previews: Collection[str] = ()
@@ -257,17 +257,17 @@ class MeshStatus(Struct, frozen=True):
     declared_backups: Sequence[BackupOutline] = ()
     logs: Mapping[str, LogStatus] = field(default_factory=dict)
     """The continuous backup of every database server in the mesh, even in a status of selected services."""
-    formats: str = FIRST_RELEASE
-    """The release whose formats the deployment uses."""
+    is_old: bool = False
+    """Whether the mesh or its deployment needs `gitmesh upgrade`."""
 
     def has_served(self, id_: str) -> bool:
         """Return whether a front page that its node requests worked in its last healthy configuration.
 
-        A maintenance page counts. Before format 0.6.0, nodes request no page.
+        A maintenance page counts. An old deployment may declare no pages, so that none was requested.
         """
         outcomes = (each for node in self.nodes for each in node.outcomes.get(id_, ()))
         healthy = [each for each in outcomes if each.result is ConfigResult.HEALTHY]
-        if not (healthy and can_read(self.formats, V0_6)):
+        if self.is_old or not healthy:
             return False
         return healthy[-1].site_status in (None, HTTPStatus.SERVICE_UNAVAILABLE)
 
@@ -288,11 +288,15 @@ class MeshStatus(Struct, frozen=True):
 
     @property
     def warnings(self) -> list[str]:
-        """Return warnings about upcoming expiries, the local clock and undeployed changes."""
+        """Return warnings about upcoming expiries, the local clock, undeployed changes and an old mesh."""
         clock = "" if self.stale else self.clock_warning
-        return list(
-            filter(None, [*map(str, expiring_soon(self.expiries, self.now)), clock, *self.unpublished])
-        )
+        expiries = map(str, expiring_soon(self.expiries, self.now))
+        found = list(filter(None, [*expiries, clock, *self.unpublished]))
+        if self.is_old and not any(_UPGRADE in each.message for each in self.conditions):
+            found.append(
+                f"this mesh is from an old release, and accepts few changes until you run: {_UPGRADE}"
+            )
+        return found
 
     @property
     def clock_warning(self) -> str:

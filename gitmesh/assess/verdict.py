@@ -51,7 +51,7 @@ class Outcome(StrEnum):
 class ChangeVerdict(Struct, frozen=True):
     """The `state` of a change, with its reasons: the `gaps`, and the problems in `selection`.
 
-    `is_blocked` means that the rest needs a person, a paused node or an unreachable one.
+    `is_blocked` means that the rest needs a person, or a node that is paused, unreachable or too old.
     """
 
     state: ChangeState
@@ -179,7 +179,7 @@ def _decide(waiting: ChangeVerdict) -> ChangeVerdict:
     problems = essential_conditions(waiting.selection, waiting.status)
     if waiting.gaps_of(GapKind.SITE_ERROR) or any(_is_failure(each, waiting) for each in problems):
         return replace(waiting, state=ChangeState.FAILED)
-    if not _is_blocked(waiting):
+    if not (waiting.gaps_of(GapKind.UNCONFIRMED) or _is_blocked(waiting)):
         return waiting
     return replace(
         waiting, state=ChangeState.DONE if _has_paused(waiting) else waiting.state, is_blocked=True

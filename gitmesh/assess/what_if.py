@@ -19,7 +19,6 @@ from gitmesh.assess.uses import Use, replicated_copies
 from gitmesh.core.data.orphans import SQL_CONTRACTS
 from gitmesh.core.data.record_format import name_at
 from gitmesh.core.model.declaration import AssignmentSpec
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Mesh
@@ -123,7 +122,7 @@ def is_restorable(node: str, record: Record, *, has_data: bool = True) -> bool:
     """Return whether `gitmesh node remove --lost` can restore the node's services. Data needs backups."""
     has_roles = any(node_of(record.holders.get(seat, "")) == node for seat in SEAT_EFFECTS)
     has_copy = bool(record.backups) or not has_data
-    return can_read(record.formats or FIRST_RELEASE, V0_4) and has_copy and not has_roles
+    return has_copy and not has_roles
 
 
 def losses_of(

@@ -13,12 +13,10 @@ from msgspec import Struct
 
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.model import size_limits
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import Record
 from gitmesh.repo.git.objects import read_files
 from gitmesh.repo.git.transport import Access, fetch, up_to_date_refs
-from gitmesh.trust import parts
 from gitmesh.trust.counters import Counters
 from gitmesh.trust.declaration_bytes import read_declaration_index
 from gitmesh.trust.documents import WHOLE_REF, NodeState, SecretRole, Slice, SliceSecret, VaultRole
@@ -50,10 +48,6 @@ class ApprovedSecrets(Struct, frozen=True):
     def vault(self) -> VaultRole:
         """Return the vault role in the newest trust root."""
         return self.head.trusted.root.roles.vault
-
-    def splits(self, entries: int) -> bool:
-        """Return whether a mailbox document with that many entries is split by node."""
-        return entries > parts.MANY_ENTRIES and can_read(self.record.formats or FIRST_RELEASE, V0_3)
 
     def readers(self) -> dict[str, Slice]:
         """Return the slices of the nodes that may receive secrets (all but revoked ones), by name."""

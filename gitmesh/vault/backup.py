@@ -82,7 +82,7 @@ def _backup_files(
     """Return the store's files and signed manifest. The same state always gives the same bytes."""
     value = state.to_json()
     files = {f"{_STORE_PREFIX}{name}": blob for name, blob in store.backup_files(value).items()}
-    if approved_secrets.splits(len(state.secrets)):
+    if len(state.secrets) > parts.MANY_ENTRIES:
         files |= parts.split_document(_STATE_PARTS, {**value, "node": approved_secrets.vault.node})
     digests = {name: canonical.digest(blob) for name, blob in files.items()}
     issued, seq = state.backup.issued, max(1, state.backup.seq)

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.core.model.codec import encode
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, V0_7, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.revision import secret_version
 from gitmesh.core.model.rotation import (
@@ -31,6 +30,7 @@ from gitmesh.trust.documents import SealedHeader, SecretKind, SecretRole, Slice,
 from gitmesh.trust.envelope import DocumentKind, open_envelope
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import SigningKey, raw_sealing_key
+from gitmesh.trust.parts import MANY_ENTRIES
 from gitmesh.trust.seal import seal
 from gitmesh.trust.vault_index import (
     INDEX,
@@ -196,7 +196,7 @@ class Sealer(Struct, frozen=True):
                 since = None if state.phase is Phase.CURRENT else state.since
                 own = self.approved_secrets.secrets[secret].assignment.endswith(f"@{node}")
                 key = self.update.contents.keys.get(secret) if own else None
-                made = self._creation_time(secret)
+                made = self.update.contents.current[secret].made_at
                 entry = build_index_entry(state.rotation_state, state.by, since, key, made)
                 index[secret] = replace(entry, accepted=self._accepted_version(secret))
         rejected = dict(self._rejections(secrets, last.index)) or None
@@ -205,21 +205,16 @@ class Sealer(Struct, frozen=True):
             files |= self._next_index(node, index, rejected, last)
         return files
 
-    def _can_publish(self, since: str) -> bool:
-        return can_read(self.approved_secrets.record.formats or FIRST_RELEASE, since)
-
-    def _accepted_version(self, secret: str) -> str | None:
+    def _accepted_version(self, secret: str) -> str:
         spec = self.approved_secrets.secrets[secret]
         version = secret_version(spec.generation, spec.handed_sha256)
-        return (
-            (version if self.update.has_fulfilled(secret) else OUTDATED) if self._can_publish(V0_7) else None
-        )
+        return version if self.update.has_fulfilled(secret) else OUTDATED
 
     def _rejections(
         self, secrets: Collection[str], last: VaultIndex | None
     ) -> Iterator[tuple[str, RejectedSecret]]:
         waits, earlier = self.update.contents.waits, (last and last.rejected) or {}
-        for secret in secrets if waits and self._can_publish(V0_7) else ():
+        for secret in secrets if waits else ():
             spec = self.approved_secrets.secrets[secret]
             if spec.handed_sha256 and secret in waits and not self.update.has_fulfilled(secret):
                 version = secret_version(spec.generation, spec.handed_sha256)
@@ -232,10 +227,6 @@ class Sealer(Struct, frozen=True):
                         earlier[secret].since if is_known else self.now,
                     ),
                 )
-
-    def _creation_time(self, secret: str) -> int | None:
-        """Return when the current value was created, if the mesh's formats can publish that."""
-        return self.update.contents.current[secret].made_at if self._can_publish(V0_4) else None
 
     def _versions_for_roles(
         self, secret: str, roles: tuple[SecretRole, ...], state: RotationState, elsewhere: bool
@@ -251,7 +242,7 @@ class Sealer(Struct, frozen=True):
             )
         value = reader_version(state)
         is_issued = self.approved_secrets.secrets[secret].kind is SecretKind.ISSUED
-        if value is None and self._can_publish(V0_7) and not is_issued:
+        if value is None and not is_issued:
             value = first_login(state)
         return () if value is None else (value,)
 
@@ -300,7 +291,7 @@ class Sealer(Struct, frozen=True):
         """Return the node's last signed index if its entries are unchanged, otherwise sign the next one."""
         kept = self.state.indexes.get(node)
         seq = kept.seq if kept is not None and kept.epoch == self.approved_secrets.vault.epoch else 0
-        split = self.approved_secrets.splits(sum(node_of(each) != node for each in secrets))
+        split = sum(node_of(each) != node for each in secrets) > MANY_ENTRIES
         if last.index is not None and last.index.seq >= seq:
             is_same = (last.index.secrets, last.index.rejected) == (secrets, rejected)
             if is_same and bool(parts := index_parts(last.files)) == split:

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from gitmesh.core.data.removed_backups import has_backups
 from gitmesh.core.model.backup import PASSWORD_PREFIX, RemovedState, is_borrowed_password
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
 from gitmesh.core.model.identity import make_identity
 from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.core.model.record import Orphan, Record
@@ -118,13 +117,9 @@ def _is_retired(secret: SecretState) -> bool:
 
 
 def _mark_purging(record: Record, orphans: Mapping[str, SecretState]) -> dict[str, SecretState]:
-    """Return `orphans` with `going` set if their data is being purged, so they are dropped after the data.
-
-    Older record formats forget an orphan whose purge was withdrawn, so a mere request proves nothing there.
-    """
+    """Return `orphans` with `going` set if their data is being purged, so they are dropped after the data."""
     kept = _orphan_owners(record.orphans.values())
-    tracks_purges = can_read(record.formats or FIRST_RELEASE, V0_2)
-    purging_owners = _orphan_owners(each for each in record.purging.values() if tracks_purges or each.gone)
+    purging_owners = _orphan_owners(record.purging.values())
     return {
         identity: replace(each, going=True)
         if _past_owners(each) & purging_owners

@@ -49,7 +49,7 @@ def node_inputs(
     incoming: IncomingConfirms,
 ) -> dict[str, str]:
     """Return, for each node, a fingerprint of all that `StoreUpdate` and `Sealer` read for its secrets."""
-    shared = (__version__, approved.head.trusted.digest, approved.record.formats, state.recovered)
+    shared = (__version__, approved.head.trusted.digest, state.recovered)
     readers = {
         node: (each.seal, each.epoch, state.sealed_to(node, each.seal))
         for node, each in approved.readers().items()

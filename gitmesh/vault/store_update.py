@@ -11,7 +11,6 @@ from pathlib import Path
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.rotation import Phase, RotationState, SecretVersion, Slot, begin, initial_state
 from gitmesh.trust import canonical
@@ -86,7 +85,6 @@ class StoreUpdate:
     ) -> None:
         self.contents = StoreContents(actions=list(renames.actions))
         self._approved_secrets = approved_secrets
-        self._uses_v0_2_formats = can_read(approved_secrets.record.formats or FIRST_RELEASE, V0_2)
         self._store = store
         self._state = state = renames.state
         self._renamed = renames.renamed
@@ -221,10 +219,10 @@ class StoreUpdate:
     def _values_to_retain(self, secret: str, last: StoredValue | None) -> tuple[Secret, ...]:
         """Return the earlier values to keep when `last` is replaced, adding `last` if data depends on it.
 
-        The result is empty for hashes and in the formats of 0.1.0, whose vault could not read them.
+        The result is empty for hashes.
         """
         approved, before = self._approved_secrets.secrets[secret], self._state.secrets.get(secret)
-        if last is None or not self._uses_v0_2_formats or approved.of:
+        if last is None or approved.of:
             return ()
         is_key = approved.takes in ("never", "first-start") and not approved.applier
         if not (is_key or (before is not None and before.is_key)):
@@ -234,11 +232,11 @@ class StoreUpdate:
     def _key_origin(self, secret: str, value: StoredValue) -> KeyOrigin | None:
         """Return the origin of a generated, data-bound secret that no provider sets, otherwise None.
 
-        Also None in the formats of 0.1.0. Handed secrets need no origin: they are in git and cannot be lost.
+        Handed secrets need no origin: they are in git and cannot be lost.
         """
         approved, identity = self._approved_secrets.secrets[secret], self._identities[secret]
         own = approved.kind is SecretKind.MADE and approved.applier is None
-        if not (own and self._uses_v0_2_formats and is_bound_to_data(approved.takes, None)):
+        if not (own and is_bound_to_data(approved.takes, None)):
             return None
         if self._approved_secrets.record.of(approved.assignment).disposable:
             return None  # nodes would report the origin of every preview's key forever

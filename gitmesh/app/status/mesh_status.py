@@ -34,10 +34,10 @@ from gitmesh.assess.status import RETIRED, REVOKED, MeshStatus, NodeStatus, Rota
 from gitmesh.assess.uses import replicated_copies, uses_of
 from gitmesh.core.model.alerts import choose_watcher
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_6, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.deploy.remote_state import newest_root
+from gitmesh.repo.conversions.releases import is_old_format, is_old_mesh
 from gitmesh.repo.git.run import RepoError
 from gitmesh.text.wording import join_with_and
 from gitmesh.trust.documents import Root
@@ -172,10 +172,10 @@ def status_of(
         copies=replicated_copies(published.record),
         open_transfers=published.record.transfers.keys(),
         repairs=published.repairs(_possibly_lost(nodes, published)),
+        is_old=is_old_format(head.deploy.formats) or is_old_mesh(mesh, published.record),
     )
     status = with_declared_backups(status, declared.values())
-    formats = head.deploy.formats or FIRST_RELEASE
-    status = replace(status, formats=formats, watcher_commands=_watcher_commands(status, mesh, formats))
+    status = replace(status, watcher_command=_watcher_command(status, mesh))
     if published.record.orphans:
         from gitmesh.app.status.saved_orphans import without_saved_orphans  # lazy: rarely needed
 
@@ -191,16 +191,13 @@ def _possibly_lost(nodes: Sequence[NodeStatus], published: PublishedMesh) -> lis
     return [each.node for each in nodes if each.silent or each.node in quiet]
 
 
-def _watcher_commands(status: MeshStatus, mesh: Mesh, formats: str) -> list[str]:
-    """Return the commands that give a mesh's only alerts service a watcher, if it can have one."""
+def _watcher_command(status: MeshStatus, mesh: Mesh) -> str:
+    """Return the command that gives a mesh's only alerts service a watcher, if it can have one."""
     leads = set(map(status.lead_of, status.alerters))
-    if len(leads) != 1:
-        return []
-    lead, upgrade = leads.pop(), [] if can_read(formats, V0_6) else ["gitmesh upgrade"]
-    if lead in status.copies:
-        return upgrade
+    if len(leads) != 1 or (lead := leads.pop()) in status.copies:
+        return ""
     watcher = choose_watcher(mesh, [node_of(lead)])
-    return [*upgrade, f"gitmesh set {module_of(lead)} replicas={watcher} --sync"] if watcher else []
+    return f"gitmesh set {module_of(lead)} replicas={watcher} --sync" if watcher else ""
 
 
 def _naming_former_leads(nodes: Sequence[NodeStatus], published: PublishedMesh) -> list[NodeStatus]:
@@ -251,7 +248,7 @@ def deployment_status(published: PublishedMesh) -> MeshStatus:
         services=service_facts(declared.values(), record),
         previews={id_ for id_, each in record.assignments.items() if each.disposable},
         copies=replicated_copies(record),
-        formats=head.deploy.formats or FIRST_RELEASE,
+        is_old=is_old_format(head.deploy.formats),
     )
 
 

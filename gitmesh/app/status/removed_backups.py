@@ -23,10 +23,7 @@ from gitmesh.text.safe import safe
 from gitmesh.text.wording import in_utc
 from gitmesh.trust.errors import VerificationError
 
-UNLISTED_HINT = (
-    "removed applications are listed once the vault's node has reported them, "
-    "with `gitmesh: 0.4.0` or later in mesh.yaml"
-)
+UNLISTED_HINT = "removed applications are listed once the vault's node has reported them"
 
 
 def matching_removed(status: MeshStatus, name: str | None) -> dict[str, RemovedApplication]:

@@ -23,7 +23,6 @@ from gitmesh.cli.output.given_options import change_options
 from gitmesh.cli.output.progress import command_progress
 from gitmesh.cli.output.screen import stdout_screen
 from gitmesh.core.model.condition import Condition, Reason
-from gitmesh.core.model.format_versions import V0_7, can_read
 from gitmesh.report.status.endings import edge_lines, revocation_lines
 from gitmesh.report.status.mesh import as_json
 from gitmesh.text.safe import safe
@@ -161,6 +160,8 @@ def _conclusion(verdict: ChangeVerdict) -> tuple[str, str]:
     outcome, deployed = verdict.outcome, _deployed(verdict)
     if verdict.state is ChangeState.SUPERSEDED:
         return "this change was pushed, but a later commit has replaced it", REVIEW_LATER_COMMITS
+    if outcome is Outcome.INCOMPLETE and verdict.gaps_of(GapKind.UNCONFIRMED):
+        return f"{deployed}, but not known to work", "gitmesh upgrade"
     if _absences(verdict) and outcome is Outcome.HEALTHY:
         return deployed, ""
     if _absences(verdict) and _has_only_absences(verdict):
@@ -217,8 +218,6 @@ def _describe_success(verdict: ChangeVerdict) -> str:
         return f"{deployed}, but not every preview is healthy: {', '.join(sorted(previews))}"
     if earlier := ", ".join(sorted({each.condition.subject for each in verdict.selection.earlier})):
         return f"{deployed} and running; the failure of {earlier} above predates this change"
-    if verdict.expected.replaces_secret and not can_read(verdict.status.formats, V0_7):
-        return f"{deployed}, but its secret is unverified: the vault confirms it only from format {V0_7}"
     if verdict.unverified:
         return f"{deployed}, and its nodes report it healthy, but not every site is verified"
     states = {id_: state for node in verdict.selection.nodes for id_, state in node.assignments.items()}

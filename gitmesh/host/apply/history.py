@@ -138,9 +138,6 @@ def update_histories(
             bad.pop(digest, None)
         elif watch.state is AssignmentHealth.FAILED and digest not in bad:
             bad[digest] = FailedDeclaration(deploy_number(name), watch.why, now)
-        if not any(each.starts_first for each in chosen.runs[id_].spec.containers.values()):
-            # gitmesh 0.3.0 cannot read this key, and the node may return to it.
-            bad = {key: replace(each, rejected=False) for key, each in bad.items()}
         recent = sorted(bad.items(), key=lambda item: item[1].since)[-MAX_REMEMBERED_FAILURES:]
         found[id_] = RunHistory(watch, worked, dict(recent))
     return found

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import release_to_record
 from gitmesh.core.model.ids import node_of
 from gitmesh.host.fill.holes import VAULT
 from gitmesh.host.fill.open_bundle import OpenedBundle
@@ -26,8 +25,7 @@ def withhold_mismatched_keys(
 
     All other keys are saved to `state` before any service uses them. Raises OSError and `DamagedStateError`.
     """
-    # Older report formats cannot list keys.
-    known = state.keys() if release_to_record(bundle.declaration.gitmesh) else {}
+    known = state.keys()
     applied, withheld = state.applied().assignments, {}
     for secret, key in sorted(bundle.keys.items()):
         id_, known_key = bundle.declaration.secrets[secret].assignment, known.get(key.identity)

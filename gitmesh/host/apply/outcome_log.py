@@ -1,7 +1,4 @@
-"""Keep a bounded list of each service's configurations and their results, for the node's report (G6).
-
-The list has its own file, because earlier releases reject unknown keys in the health history.
-"""
+"""Keep a bounded list of each service's configurations and their results, for the node's report (G6)."""
 
 from __future__ import annotations
 
@@ -17,7 +14,6 @@ from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_o
 from gitmesh.core.model.confirmation import CopyState
 from gitmesh.core.model.declaration import AssignmentSpec, secrets_read
 from gitmesh.core.model.failed_run import FailedRun
-from gitmesh.core.model.format_versions import V0_6, V0_7, can_read
 from gitmesh.core.model.frozen_text import SECRET_PART
 from gitmesh.core.model.health import AssignmentHealth, PageResponse, is_server_error, is_site_broken
 from gitmesh.core.model.ids import module_of
@@ -38,7 +34,6 @@ _OUTCOMES = f"{HOME}/outcomes.json"
 _MAX_DEPARTED = 10
 """The number of moved or removed services whose outcomes stay in the report."""
 _SLOW_SITE_REST_SECONDS = 600
-_NEWER_KEYS = {"site_status": V0_6, "with_secrets": V0_7}
 _STOPPED = "stopped"
 _NOT_REQUESTED = "it has not been requested"
 
@@ -102,14 +97,9 @@ class _OutcomeLog(Struct, frozen=True):
     services: Mapping[str, tuple[_LoggedConfig, ...]] = field(default_factory=dict)
 
 
-def logged_outcomes(root: RootDir, node: str, formats: str = V0_7) -> dict[str, tuple[ConfigOutcome, ...]]:
-    """Return the outcomes of each assignment, oldest first, with only the keys that `formats` have."""
-    unknown = {key: None for key, since in _NEWER_KEYS.items() if not can_read(formats, since)}
-
-    def reported(config: _LoggedConfig) -> ConfigOutcome:
-        return replace(config.reported, **unknown)
-
-    return {f"{name}@{node}": tuple(map(reported, log)) for name, log in _load(root).items()}
+def logged_outcomes(root: RootDir, node: str) -> dict[str, tuple[ConfigOutcome, ...]]:
+    """Return the outcomes of each assignment, oldest first."""
+    return {f"{name}@{node}": tuple(each.reported for each in log) for name, log in _load(root).items()}
 
 
 def may_apply_stop_first(root: RootDir, version: FilledAssignment, applied: AppliedAssignment) -> bool:
@@ -139,7 +129,7 @@ def record_outcomes(
     *,
     approval: int,
     now: int,
-    formats: str = V0_7,
+    knows_sites: bool = True,
     outdated_secrets: Collection[str] = (),
 ) -> tuple[list[Condition], dict[str, tuple[CopyState, int | None]]]:
     """Record a pull's results for the services of the numbered `approval`. Raises OSError.
@@ -165,7 +155,7 @@ def record_outcomes(
                 history = None  # it is from before a killed pull started another version
             _judge(log, history, reason, bundle, now, has_site=version.spec.site is not None)
             if not reason and _works(history, version):
-                _add_working_inputs(log, version, approval, now, no_site="none" * can_read(formats, V0_6))
+                _add_working_inputs(log, version, approval, now, no_site="none" * knows_sites)
                 if secrets_read(version.spec).isdisjoint(outdated_secrets):
                     log[-1] = replace(log[-1], outcome=replace(log[-1].outcome, with_secrets=approval))
                 working.append(id_)
@@ -293,8 +283,8 @@ def _add_working_inputs(
 ) -> None:
     """Judge a healthy entry's site again once it runs with new secrets, at a new address or after a stop.
 
-    The entry is repeated, so that a failing secret taints no configuration. `no_site` is empty in the formats
-    that declare no sites, so that an upgrade judges nothing again.
+    The entry is repeated, so that a failing secret taints no configuration. `no_site` is empty if an old
+    deployment declares no sites, so that an upgrade judges nothing again.
     """
     marks = ({**each.marks.frame, **each.marks.content} for each in version.containers.values())
     versions = sorted(each for parts in marks for each in parts.items() if each[0].startswith(SECRET_PART))

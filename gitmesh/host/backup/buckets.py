@@ -33,9 +33,9 @@ from gitmesh.host.backup.dumps import spare_bytes
 from gitmesh.host.backup.points import PART_TAG
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, Saved
 from gitmesh.host.backup.snapshot_ids import SnapshotIndex
-from gitmesh.host.data.drivers.bucket_archive import ArchiveWriter, add_object, object_digest, object_metadata
+from gitmesh.host.data.drivers.bucket_archive import add_object, object_digest, object_metadata
 from gitmesh.host.data.drivers.bucket_index import INDEX, segment_name
-from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
+from gitmesh.host.data.drivers.watch import StoppedError
 from gitmesh.trust.secret import Secret
 
 SEGMENT_BYTES = 64 << 20
@@ -47,17 +47,8 @@ METADATA_CHECKS = 10_000
 _UNUSED_INVENTORY_SECONDS = 60 * DAY
 
 
-def open_bucket(
-    spec: DumpSpec, secret: Secret, scratch: Path, repository: Repository, *, segmented: bool
-) -> SegmentedBucket | BucketDump:
-    """Start saving a bucket, using the new path `scratch`. The caller must close the result."""
-    if segmented:
-        return SegmentedBucket(spec, secret, scratch, repository)
-    return BucketDump(spec, secret, Path(f"{scratch}.zip"))
-
-
 class SegmentedBucket:
-    """A bucket's next snapshot. Methods raise `BackupError` and `OSError`."""
+    """A bucket's next snapshot, using the new path `scratch`. Methods raise `BackupError` and `OSError`."""
 
     def __init__(self, spec: DumpSpec, secret: Secret, scratch: Path, repository: Repository) -> None:
         self._spec, self._secret, self._repository = spec, secret, repository
@@ -207,28 +198,6 @@ class SegmentedBucket:
                 fsops.remove(self._file)
             cause = BackupCause.OTHER if spare_bytes(self._file.parent) else BackupCause.DISK_FULL
             raise BackupError(f"cannot use {self._file}: {error}", cause) from None
-
-
-class BucketDump:
-    """A whole bucket in the archive `file`, which is the only layout that gitmesh 0.3.0 restores."""
-
-    def __init__(self, spec: DumpSpec, secret: Secret, file: Path) -> None:
-        self._spec, self._secret, self._file = spec, secret, file
-        self._writer, self._objects = ArchiveWriter(file, dns_label(spec.database)), 0
-
-    def update(self, deadline: float = math.inf) -> None:
-        """Download the changes since the last call before the monotonic `deadline`. Raises `BackupError`."""
-        folder = self._file.parent
-        with _session(self._spec, self._secret, folder) as client, watch_restore(folder, disk_alone=True):
-            self._objects = self._writer.update(client, deadline)
-
-    def finish(self) -> SavedBucket:
-        """Complete the archive, which the caller saves with the manifest."""
-        self.close()
-        return SavedBucket(self._spec.name, str(self._file), self._objects)
-
-    def close(self) -> None:
-        self._writer.close()
 
 
 def _inventory_file(folder: Path, identity: str) -> Path:

@@ -46,10 +46,6 @@ class PointRequest(Struct, frozen=True, kw_only=True):
     in_containers: bool
     scratch: str = SCRATCH
     key_spool: str = KEY_SPOOL
-    saves_limits: bool = False
-    """Whether the mesh has format 0.5.0. Older nodes reject a manifest with connection limits."""
-    extended: bool = False
-    """Whether the mesh has format 0.4.0, which part sizes and the following fields need."""
     live: Mapping[str, tuple[str, ...]] = {}
     may_pause: bool = True
     on_overrun: Callable[[], None] = lambda: None
@@ -100,9 +96,9 @@ class _Round:
         self._buckets = {}
         for name, (spec, secret) in request.databases.items():
             if spec.engine == "s3":
-                from gitmesh.host.backup.buckets import open_bucket  # load the client only if needed
+                from gitmesh.host.backup.buckets import SegmentedBucket  # load the client only if needed
 
-                bucket = open_bucket(spec, secret, scratch / name, repository, segmented=request.extended)
+                bucket = SegmentedBucket(spec, secret, scratch / name, repository)
                 self._buckets[name] = stack.enter_context(closing(bucket))
             else:
                 self._facts[name] = inspect_source(spec, secret)
@@ -137,9 +133,6 @@ class _Round:
         except BackupError as error:
             if error.cause is not BackupCause.TIMEOUT:
                 raise
-            if not request.extended:  # an older node would take a fallback point for a consistent one
-                message = f"`max-pause` ({request.max_pause}s) is too short: {error}"
-                raise BackupError(message, error.cause) from None
             request.on_overrun()
             return False
         return True
@@ -156,7 +149,7 @@ class _Round:
                 path=str(dump.file),
                 tables=min(before.tables, after.tables),  # a migration may have dropped some meanwhile
                 preload=before.preload,
-                connection_limit=after.connection_limit if self._request.saves_limits else 0,
+                connection_limit=after.connection_limit,
             )
         return saved
 
@@ -169,8 +162,7 @@ class _Round:
             if fallback or name in self._request.live:
                 bucket.update()
             saved = buckets[name] = bucket.finish()
-            size = saved.size if saved.snapshot else Path(saved.path).stat().st_size
-            parts.append(PartSize(name, size, saved.files))
+            parts.append(PartSize(name, saved.size, saved.files))
         return replace(
             manifest,
             databases=dumps,
@@ -210,8 +202,6 @@ def _save_manifest(root: RootDir, repository: Repository, request: PointRequest)
     """Save the completed manifest of `request` with the dumps and keys."""
     manifest, spool = request.manifest, request.key_spool
     size = sum(each.size for each in manifest.parts)
-    if not request.extended:
-        manifest = replace(manifest, parts=())
     root.make_directory(f"{spool}/keys", 0o700)
     root.write(f"{spool}/{MANIFEST}", encode_manifest(manifest))
     for name, key in request.keys.items():

@@ -99,7 +99,7 @@ def verify_point(
 def trust_note(database: str) -> str:
     return (
         f"the database {database} has objects that only a superuser can load; a restore needs "
-        "--trust-dump; for a move, an upgrade or a format before 0.5.0, "
+        "--trust-dump; for a move or an upgrade, "
         f"run CREATE ROLE {database}{TRUST_SUFFIX} on the server (see `gitmesh help backup-restore`)"
     )
 

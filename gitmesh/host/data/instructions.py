@@ -171,12 +171,10 @@ class DirectoryInstructions(Struct, frozen=True):
     def _missing(self) -> str:
         found = "empty" if self.root.exists(self.problem.location) else "missing"
         verb = "copy" if isinstance(self.problem.state.content, AwaitedContent) else "mount"
-        fresh = f": rm -r {shlex.quote(self._state_folder)}"
-        if self._directory.fresh:
-            fresh = f", run in the mesh repository: {self._directory.fresh}"
         return (
             f"{found} {self._since}, but {describe_marker(self._wanted)} is expected; {verb} or restore "
-            f"it{self._or_finish_move()}; to start with no data{fresh}"
+            f"it{self._or_finish_move()}; to start with no data, run in the mesh repository: "
+            f"{self._directory.fresh}"
         )
 
     def _wrong_content(self) -> str:

@@ -118,7 +118,7 @@ class DirectoryObserver(Struct, frozen=True):
             moved=each.moved,
             min_moves=min_moves,
             needs_upgrade=each.earlier is not None,
-            markers_optional=not each.fresh,
+            markers_optional=each.markers_optional,
         )
 
     def _folder(

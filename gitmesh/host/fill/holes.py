@@ -40,7 +40,6 @@ from gitmesh.core.model.declaration import (
     without_lead_only,
 )
 from gitmesh.core.model.dependencies import Dependency
-from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.lead_alias import NO_ALIAS, LeadAlias
 from gitmesh.core.model.mesh import Json
@@ -93,6 +92,8 @@ class Values(Struct, frozen=True):
 
     secrets: Mapping[str, SecretValue] = field(default_factory=dict)
     answers: Mapping[str, Mapping[str, Json]] = field(default_factory=dict)
+    markers_optional: bool = False
+    """Whether the deployment is so old that moved data may have no marker."""
 
 
 class UnfilledHoleError(Exception):
@@ -182,7 +183,6 @@ class Filler(Struct, frozen=True):
 
     def _fill_directory(self, id_: str, spec: AssignmentSpec, name: str) -> FilledDirectory:
         each, marker = spec.directories[name], marker_of(self.declaration.mesh, spec, name)
-        supports_fresh = can_read(self.declaration.gitmesh or FIRST_RELEASE, FORMAT_RELEASES[0])
         # The vault's store moves between nodes through its backup; the old node's files are not read.
         elsewhere = each.moving is not None and each.moving.node != node_of(id_)
         nodes = (host.partition(".")[0] for host in self.declaration.hosts)
@@ -193,7 +193,8 @@ class Filler(Struct, frozen=True):
             subs=each.subs,
             moving=None if marker is None and elsewhere else each.moving,
             marker=marker,
-            fresh=assign_command(id_, f"--fresh {name}") if supports_fresh else "",
+            fresh=assign_command(id_, f"--fresh {name}"),
+            markers_optional=self.values.markers_optional,
             lost=each.lost,
             moved=each.moved,
             earlier=each.earlier,

@@ -16,6 +16,7 @@ from gitmesh.core.model.revision import secret_version
 from gitmesh.core.model.rotation import Phase, SecretVersion, first_login, provider_versions, reader_version
 from gitmesh.host.fill.holes import SecretValue, Values
 from gitmesh.host.node.state import KnownKey
+from gitmesh.repo.conversions.deployments import may_lack_markers
 from gitmesh.trust.counters import Counters
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.documents import SealedHeader, sealed_name
@@ -163,7 +164,7 @@ def open_bundle(
     opener.used |= {
         path: blob for path, blob in retained.items() if _parse_retained_path(path)[0] not in opened.reading
     }
-    values = Values(opened.reading, opener.answers())
+    values = Values(opened.reading, opener.answers(), may_lack_markers(verified.deploy.formats))
     refused = tuple(dict.fromkeys(opener.refused))
     made = {each.secret: each.made for each in known.values()}
     renewed = opener.renewed and (opened.index is not None or not declaration.secrets)

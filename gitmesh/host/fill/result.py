@@ -65,7 +65,7 @@ class FilledDirectory(Struct, frozen=True):
     - `owner`, `mode`: None to take them from the image. They also apply to the subdirectories `subs`.
     - `moving`: the source of a pending move. Its node may be revoked (`lost`) or `removed` from the mesh.
     - `marker`: the data's identity, or None if the software checks that itself.
-    - `fresh`: the command to start with no data; empty if the mesh's formats do not support that.
+    - `fresh`: the command to start with no data.
     - `moved`: whether a commit confirms a move from another node. `came` is the last confirmed source.
     - `earlier`: the data version at the previous location, if the image cannot read it.
     - `unconfirmed`: earlier locations that may still hold the data. `left` is the last, if on this node.
@@ -80,6 +80,7 @@ class FilledDirectory(Struct, frozen=True):
     moving: DataOrigin | None = None
     marker: Marker | None = None
     fresh: str = ""
+    markers_optional: bool = False
     lost: bool = False
     moved: bool = False
     earlier: str | None = None

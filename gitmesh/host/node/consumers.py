@@ -59,8 +59,7 @@ class ServedConsumers(Struct, frozen=True):
 class ProgramInputs(Struct, frozen=True):
     """The declared values with which an `exec` provisioner served a consumer. Secrets are unfilled holes.
 
-    `mark` is that of its `ServedRequirement`. They have their own file, because releases before 0.7.0 reject
-    unknown keys in the list of consumers.
+    `mark` is that of its `ServedRequirement`.
     """
 
     mark: str = ""

@@ -72,7 +72,7 @@ def with_stored_inputs(
     unsafe = [name for name in doubtful if name in mentioned and (names.get(name) or name.endswith("/"))]
     errors = {name: _describe_unusable(name, is_taken=name in taken) for name in unsafe}
     if purge and (folders := [name for name in unsafe if not _is_file(name)]):
-        raise RejectedError(f"{errors[folders[0]]}; or raise the mesh's format to 0.7.0")
+        raise RejectedError(f"{errors[folders[0]]}; or first run `gitmesh upgrade`")
     return replace(
         consumer,
         asks=stored.asks,

@@ -50,8 +50,6 @@ class PullResult(Struct):
     node: str
     seq: int = 0
     stale: str = ""
-    gitmesh: str | None = None
-    """The declared gitmesh version, if any."""
     outcomes: tuple[ApplyResult, ...] = ()
     waiting: list[ReportedWait] = field(default_factory=list)
     failed: list[ApplyFailure] = field(default_factory=list)

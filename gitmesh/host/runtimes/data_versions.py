@@ -27,7 +27,7 @@ from gitmesh.core.model.database_images import (
 from gitmesh.core.model.image_versions import can_read_data, version_in
 from gitmesh.core.model.paths import innermost_folder, is_at_or_below
 from gitmesh.fsops import PathEscapeError, RootDir
-from gitmesh.host.fill.result import FilledAssignment, FilledContainer, FilledDirectory, assign_command
+from gitmesh.host.fill.result import FilledAssignment, FilledContainer, FilledDirectory
 from gitmesh.host.node.disks import is_same_folder
 from gitmesh.host.node.markers import has_marker, holds_anything, marker_in
 from gitmesh.host.node.programs import ContainerError
@@ -202,10 +202,7 @@ def cluster_versions(root: RootDir, location: str) -> set[str]:
 
 
 def _start_empty_hint(filled: FilledAssignment, name: str) -> str:
-    alternative = (
-        f", or run: {assign_command(filled.id, f'--fresh {name}')}" if filled.directories[name].fresh else ""
-    )
-    return f"to start empty, move that data out of the directory{alternative}"
+    return f"to start empty, move that data out of the directory, or run: {filled.directories[name].fresh}"
 
 
 def _check_redis_snapshot(root: RootDir, filled: FilledAssignment, container: str) -> None:

@@ -12,26 +12,21 @@ from gitmesh.assess.status import MeshStatus, NodeStatus
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.confirmation import CopyState
 from gitmesh.core.model.ids import module_of, node_of
-from gitmesh.core.model.revision import RevisionPart
 from gitmesh.report.refusals.markdown import code
 from gitmesh.text.wording import join_with_and
 
 LIVE, REMOVED, STOPPED = "live", "removed", "stopped"
-SECRET_UNVERIFIED = "running, secret unverified"  # noqa: S105 - not a secret
 _MAX_HEADLINES = 3
 
 
-def label_service(status: MeshStatus, scope: MergeScope, id_: str) -> str:
+def label_service(status: MeshStatus, id_: str) -> str:
     """Return the state of a service whose change is done. It is live only if every party confirms that."""
-    placed = _copies(status, id_)
-    copies = [confirmed_copy(status, node, copy) for node, copy in placed]
+    copies = [confirmed_copy(status, node, copy) for node, copy in _copies(status, id_)]
     if not copies:
         return REMOVED
     states = {each and each.state for each in copies}
     if CopyState.STOPPED in states:
         return STOPPED
-    if RevisionPart.SECRETS in scope.parts_of(id_) and any(node.confirmed is None for node, _ in placed):
-        return SECRET_UNVERIFIED
     if error := next((each.site_status for each in copies if each and each.site_status), None):
         return f"running, but its front page answers HTTP {error}"
     if not status.services[id_].urls:

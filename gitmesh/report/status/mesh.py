@@ -175,9 +175,9 @@ def render(
         details += screen.wrap(line, indent=2)
     if status.lacks_webhooks and not (status.alerters or overview.narrowed or status.is_demo):
         details += screen.wrap("alerts are off; to turn them on: gitmesh add alerts", indent=2)
-    if status.watcher_commands and not overview.narrowed:
-        commands = " && ".join(status.watcher_commands)
-        details += screen.wrap(f"no node watches the alerting node; to change that: {commands}", indent=2)
+    if status.watcher_command and not overview.narrowed:
+        text = f"no node watches the alerting node; to change that: {status.watcher_command}"
+        details += screen.wrap(text, indent=2)
     scope = " (selected services)" if overview.narrowed else ""
     headline = list(screen.wrap(overview.summary, f"{status.mesh}{scope}: "))
     return "\n\n".join("\n".join(part) for part in (headline, causes, notes, details) if part) + "\n"

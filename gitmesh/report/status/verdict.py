@@ -55,6 +55,7 @@ _GAPS = {
     GapKind.HISTORY_UNREAD: "main has later commits, which cannot be fetched",
     GapKind.REPLACED: "{subject} now {detail}",
     GapKind.UNREPORTED: "{subject} has not reported yet",
+    GapKind.UNCONFIRMED: "{subject} cannot confirm changes until you run `gitmesh upgrade`",
     GapKind.NOT_RUNNING: "{subject} is not running yet",
     GapKind.NOT_REMOVED: "{subject} is not removed yet",
     GapKind.ROLLING_BACK: "{subject} failed, and its previous version is starting",
@@ -129,7 +130,8 @@ def unverified_lines(verdict: ChangeVerdict) -> list[str]:
 
 def _unexplained(verdict: ChangeVerdict) -> list[Gap]:
     """Return the gaps with a sentence. Any problem says better why a service or node is not ready."""
-    explained = (GapKind.NOT_RUNNING, GapKind.UNREPORTED) if verdict.selection.causes else ()
+    has_reason = verdict.selection.causes or verdict.gaps_of(GapKind.UNCONFIRMED)
+    explained = (GapKind.NOT_RUNNING, GapKind.UNREPORTED) if has_reason else ()
     return [each for each in verdict.gaps if each.kind in _GAPS and each.kind not in explained]
 
 

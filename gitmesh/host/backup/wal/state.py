@@ -45,8 +45,6 @@ class LogTarget(Struct, frozen=True, kw_only=True):
     """Empty on a node without containers, whose server has the host's paths."""
     mounts: Mapping[str, str] = field(default_factory=dict)
     """The host directory at each path in the container."""
-    may_split: bool = False
-    """Whether every node can replay a segment in pieces."""
     arrivals: Mapping[str, int] = field(default_factory=dict)
     """The databases of `LogStatus.lacks`, each with the recorded end of its transfer, or 0."""
     is_ending: bool = False
@@ -114,7 +112,9 @@ def progress_folder(identity: str) -> str:
 def load_target(root: RootDir, identity: str) -> LogTarget | None:
     try:
         sealed = root.read(f"{target_folder(identity)}/{TARGET_FILE}")
-        return codec.decode(LogTarget, json.loads(_node_key(root).open(sealed)))
+        stored = json.loads(_node_key(root).open(sealed))
+        stored.pop("may_split", None)  # from 0.7.0, whose target serves until the next pull
+        return codec.decode(LogTarget, stored)
     except (FileNotFoundError, ValueError, codec.DecodeError, InvalidKeyError):
         return None
 

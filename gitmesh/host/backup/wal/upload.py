@@ -329,7 +329,7 @@ class Uploader:
         names = [base.segment_name(each) for each in complete]
         try:
             if end % base.segment_size:
-                splits = self.target.may_split and is_worth_splitting(snapshot, self.progress.last)
+                splits = is_worth_splitting(snapshot, self.progress.last)
                 partial = folder / (base.segment_name(end) + (PIECES if splits else PARTIAL))
                 write = write_pieces if splits else fsops.write_stream
                 write(partial, wal_server.segment_head(position, base, end))

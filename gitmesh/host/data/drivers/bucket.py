@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 from minio import Minio
@@ -25,7 +25,6 @@ from gitmesh.host.data.drivers.base import (
     TransferError,
 )
 from gitmesh.host.data.drivers.bucket_archive import (
-    ArchiveWriter,
     bucket_size,
     check_archive,
     copy_object,
@@ -35,6 +34,7 @@ from gitmesh.host.data.drivers.bucket_archive import (
     make_empty_bucket,
     read_digest,
     segments_of,
+    write_archive,
 )
 from gitmesh.host.data.drivers.bucket_index import INDEX, NEEDED, REPLACED, IndexedObject, read_index
 from gitmesh.host.data.drivers.directory import is_mount_point, staging_path
@@ -274,8 +274,8 @@ class BucketTarget(Struct, frozen=True):
 
 def _export(client: Minio, bucket: str, file: Path) -> None:
     try:
-        with closing(ArchiveWriter(file, bucket)) as writer, watch_restore(file.parent, disk_alone=True):
-            writer.update(client)
+        with watch_restore(file.parent, disk_alone=True):
+            write_archive(client, bucket, file)
     except StoppedError:
         fsops.remove(file)
         raise TransferError(f"the disk of {file.parent} has no room for the bucket {bucket}") from None

@@ -7,10 +7,8 @@ from __future__ import annotations
 
 import hashlib
 import json
-import math
 import shutil
 import string
-import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from copy import copy
@@ -41,36 +39,11 @@ def bucket_size(client: Minio, bucket: str) -> int:
     return sum(each.size or 0 for each in client.list_objects(bucket, recursive=True))
 
 
-class ArchiveWriter:
-    """Copies a bucket into the new archive `file`, which is complete after `close`."""
-
-    def __init__(self, file: Path, bucket: str) -> None:
-        self._archive, self._bucket = ZipFile(file, "w"), bucket
-        self._versions: dict[str, object] = {}
-
-    def update(self, client: Minio, deadline: float = math.inf) -> int:
-        """Apply the bucket's changes since the last call, and return the number of objects.
-
-        Raises `TimeoutError` after the monotonic `deadline`.
-        """
-        archive, objects = self._archive, list_objects(client, self._bucket)
-        versions = {name: (each.etag, each.last_modified) for name, each in objects.items()}
-        # Outdated content stays in the file, but leaves its index.
-        archive.filelist = [
-            each for each in archive.filelist if self._versions[each.filename] == versions.get(each.filename)
-        ]
-        archive.NameToInfo = {each.filename: each for each in archive.filelist}
-        self._versions = dict(versions)
-        for name in sorted(versions.keys() - archive.NameToInfo.keys()):
-            if time.monotonic() > deadline:
-                raise TimeoutError
-            add_object(archive, client, self._bucket, name)
-        if time.monotonic() > deadline:
-            raise TimeoutError
-        return len(archive.filelist)
-
-    def close(self) -> None:
-        self._archive.close()
+def write_archive(client: Minio, bucket: str, file: Path) -> None:
+    """Copy a bucket into the new archive `file`."""
+    with ZipFile(file, "w") as archive:
+        for name in sorted(list_objects(client, bucket)):
+            add_object(archive, client, bucket, name)
 
 
 def add_object(archive: ZipFile, client: Minio, bucket: str, name: str) -> ZipInfo | None:

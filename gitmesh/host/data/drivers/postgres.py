@@ -13,7 +13,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.data.copy_commands import DatabaseServer
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_5, can_read
 from gitmesh.core.model.transfer import Storage
 from gitmesh.host.adapters.postgres_ownership import MISOWNED_OBJECTS, alter_owner_statement
 from gitmesh.host.data.drivers.backup_file import normalised_lines
@@ -32,8 +31,6 @@ from gitmesh.host.data.drivers.database import (
 )
 from gitmesh.host.data.drivers.postgres_dump import NO_EXTENSIONS, PostgresDump
 from gitmesh.host.data.drivers.postgres_load import ROLES, LacksRightsError, PostgresLoad, Psql
-from gitmesh.host.node.accepted_declaration import load_accepted_declaration
-from gitmesh.host.node.state import StateStore
 
 _DATABASES = "SELECT datname FROM pg_database"
 _TABLES = "SELECT relid::regclass FROM pg_stat_user_tables"
@@ -194,12 +191,12 @@ def _load_staging_database(restore: Restore, load: PostgresLoad) -> bool:
 
 
 def _trusting_command(restore: Restore) -> str | None:
-    """Return the command that repeats a restore as the superuser, or None for a move or an older format."""
+    """Return the command that repeats a restore as the superuser, or None for a move."""
     transfer, source = restore.context.transfer, restore.context.part.source
     if source.kind is Storage.FILE:
         words = [restore.database.to, "FILE"]
         words += [f"--database={restore.source}"] * (restore.source != restore.database.name)
-    elif source.kind is Storage.POINT and _can_request_trust(restore):
+    elif source.kind is Storage.POINT:
         at = (source.log.until or "TIME") if source.log else source.location
         words = [transfer.assignment, f"--at={at}"]
         words += [f"--from={transfer.copy_of}"] * bool(transfer.copy_of)
@@ -207,12 +204,6 @@ def _trusting_command(restore: Restore) -> str | None:
     else:
         return None
     return shlex.join(["gitmesh", "restore", *words, "--trust-dump"])
-
-
-def _can_request_trust(restore: Restore) -> bool:
-    state = StateStore(restore.context.root)
-    declaration = load_accepted_declaration(state, state.accepted_name())
-    return declaration is not None and can_read(declaration.gitmesh or FIRST_RELEASE, V0_5)
 
 
 def _search_path_fix(restore: Restore, message: str) -> str | None:

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from gitmesh.core.data.handover import OUTCOMES
 from gitmesh.core.model.backup import AT_STOP, DAY, BackupStatus, Manifest, Point
 from gitmesh.core.model.declaration import AssignmentSpec
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, V0_5, can_read
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.schedule import seconds
 from gitmesh.core.model.transfer import Storage, TransferPhase
@@ -243,8 +242,6 @@ class ApplicationBackup(BackupJob):
             in_containers=self.in_containers,
             scratch=self.scratch,
             key_spool=self.key_spool,
-            saves_limits=can_read(self.bundle.verified.deploy.formats or FIRST_RELEASE, V0_5),
-            extended=can_read(self.bundle.verified.deploy.formats or FIRST_RELEASE, V0_4),
             live=chosen.live,
             may_pause=bool(applied.stopped) or now >= self.state.next_pause,
             on_overrun=partial(self._postpone_pauses, now - time.monotonic()),

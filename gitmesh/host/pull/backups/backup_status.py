@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.backup import BackupReport, backup_purge_id
 from gitmesh.core.model.condition import Condition, Reason
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.wal import LogState, LogStatus
 from gitmesh.host.adapters.base import BackendDownError, BackendTimeoutError, RejectedError
 from gitmesh.host.backup.job import RESUMABLE_CAUSES, BackupJob
@@ -104,7 +103,7 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
             final[job.application] = job.status
             found.conditions += _job_conditions(node, job, 0, is_running=is_running)
             continue
-        if is_running and can_read(bundle.verified.deploy.formats or FIRST_RELEASE, V0_4):
+        if is_running:
             status = replace(status, progress=job.state.progress)
         listed = retained_points(status.points, spec.settings.keep).union(status.points[-_RECENT_POINTS:])
         due = (status.due or bundle.verified.approval.issued) * job.scheduled

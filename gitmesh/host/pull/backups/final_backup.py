@@ -90,8 +90,6 @@ class FinalBackup(BackupJob):
             in_containers=self.in_containers,
             scratch=self.scratch,
             key_spool=self.key_spool,
-            saves_limits=True,
-            extended=True,
             live=chosen.live,
             on_uploaded=self._check_still_requested,
         )

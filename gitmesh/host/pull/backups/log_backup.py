@@ -8,7 +8,6 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from gitmesh.core.model.backup import DAY
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_7, can_read
 from gitmesh.core.model.transfer import Storage
 from gitmesh.core.model.wal import (
     UNSAVED_SECONDS,
@@ -51,7 +50,7 @@ class LogBackup(BackupJob):
         self.progress = (
             _noticing_replacement(load_progress(node.root, self.target)) if self.target else LogProgress()
         )
-        if self.target and can_read(bundle.verified.deploy.formats or FIRST_RELEASE, V0_7):
+        if self.target:
             self.lacking = tuple(sorted(self.target.unsaved_arrivals(self.progress.last)))
         if self.is_covered:
             self.state.log_seconds = backup.settings.continuous_seconds

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.declaration import Declaration, ProvisionSpec
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_7, can_read
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.wal import LogSpec, log_identity
 from gitmesh.fsops import RootDir
@@ -120,7 +119,6 @@ def _build_target(root: RootDir, bundle: OpenedBundle, id_: str, log: LogSpec) -
             "password": secrets[log.passwords[-1]].value.text(),
         },
         image=container.image,
-        may_split=can_read(bundle.verified.deploy.formats or FIRST_RELEASE, V0_7),
         container=f"{declaration.name}.{name}" if has_systemd(root.path) else "",
         mounts={
             path: root.shown(each.location)

@@ -1,4 +1,4 @@
-"""Limit what a report says about failed runs to what the mesh allows and its readers understand. Pure."""
+"""Limit what a report says about failed runs to what the mesh allows. Pure."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Condition
 from gitmesh.core.model.error_excerpt import output_excerpt
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_6, can_read
 from gitmesh.host.fill.open_bundle import OpenedBundle
 
 MAX_SERVICE_BYTES = 8 * 1024
@@ -17,12 +16,8 @@ MAX_REPORT_BYTES = 64 * 1024
 
 
 def with_permitted_run(condition: Condition, bundle: OpenedBundle | None) -> Condition:
-    """Return the condition without its run in older formats, and without an excerpt unless the mesh asks."""
-    if condition.run is None:
-        return condition
-    if bundle is None or not can_read(bundle.verified.deploy.formats or FIRST_RELEASE, V0_6):
-        return replace(condition, run=None)
-    if not bundle.declaration.error_excerpts:
+    """Return the condition without an excerpt, unless the mesh asks for one."""
+    if condition.run and not (bundle and bundle.declaration.error_excerpts):
         return replace(condition, run=replace(condition.run, excerpt=()))
     return condition
 

@@ -5,15 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TypeVar
 
-from msgspec.structs import replace
-
 from gitmesh import __version__
 from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.codec import DecodeError, decode, encode
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.confirmation import Confirmations
 from gitmesh.core.model.declaration import Declaration
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_5, V0_7, can_read, release_to_record
 from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.isolation import BlockedConnection
 from gitmesh.core.model.mesh import Json
@@ -27,7 +24,6 @@ from gitmesh.host.node.outbox import Outbox, SentDocument, mailbox_ref
 from gitmesh.host.node.state import APPLIED, FAILED
 from gitmesh.host.providers.provision import ProvisionResult, confirms_value
 from gitmesh.host.pull.pull_result import PullResult
-from gitmesh.host.pull.reporting.node_warnings import has_warnings_key
 from gitmesh.host.pull.reporting.summaries import summarise_report
 from gitmesh.trust import parts
 from gitmesh.trust.applied import network_digest
@@ -153,9 +149,7 @@ def _report_content(
     failed = any(each.result == FAILED for each in result.outcomes) or any(
         each.reason in (Reason.ROLLED_BACK, Reason.RELEASE_FAILED) for each in result.conditions
     )
-    warnings = result.warnings.warnings if result.warnings and has_warnings_key(newest.deploy.formats) else ()
-    serving = result.serving if can_read(newest.deploy.formats or FIRST_RELEASE, V0_5) else None
-    has_confirmations = can_read(newest.deploy.formats or FIRST_RELEASE, V0_7)
+    warnings = result.warnings.warnings if result.warnings else ()
     return {
         "deploy_seq": newest.deploy.seq,
         "deploy_sha256": newest.deploy_sha256,
@@ -173,13 +167,12 @@ def _report_content(
         # Included so that a new gitmesh version triggers a push; the signed report sets it separately.
         "client": __version__,
         "conditions": [encode(each) for each in result.conditions],
-        "release": result.gitmesh,
         "keys": result.keys,
         **({"warnings": encode(warnings)} if warnings else {}),
         **({"images": encode(result.images)} if result.images else {}),
         **({"replicas": list(result.replicas)} if result.replicas else {}),
-        **({} if serving is None else {"serving": list(serving)}),
-        **({"confirmed": _confirmations(result, outbox)} if has_confirmations else {}),
+        **({} if result.serving is None else {"serving": list(result.serving)}),
+        "confirmed": _confirmations(result, outbox),
         **({"transfers": encode(result.transfers)} if result.transfers else {}),
         **({"backups": encode(result.backups.report)} if result.backups and result.backups.report else {}),
         **({} if result.remotes is None else {"remotes": encode(result.remotes)}),
@@ -270,10 +263,10 @@ def sign_outgoing(
             proven=tuple(content.get("proven") or ()) or None,
             paused=decode(ReportedPause, content["paused"]) if content.get("paused") else None,
             stale=content.get("stale") or None,
-            conditions=_conditions_if_supported(content),
+            conditions=tuple(decode(Condition, each) for each in content.get("conditions", ())),
             backups=decode(BackupReport, content["backups"]) if "backups" in content else None,
             keys=content.get("keys") or None,
-            images=_image_findings(content, verified.deploy.formats or FIRST_RELEASE) or None,
+            images=tuple(decode(ImageFinding, each) for each in content.get("images", ())) or None,
             transfers={id_: decode(TransferProgress, each) for id_, each in transfers.items()} or None,
             remotes=decode(ReportedRemotes, content["remotes"]) if "remotes" in content else None,
             capacity=capacity,
@@ -300,19 +293,3 @@ def sign_outgoing(
         assignments=content,
     )
     return {"answers.json": sign_document(answers, [sign])}
-
-
-def _image_findings(content: Json, formats: str) -> tuple[ImageFinding, ...]:
-    """Return the findings of the weekly check, with only the keys that readers of these formats know."""
-    findings = tuple(decode(ImageFinding, each) for each in content.get("images", ()))
-    if can_read(formats, V0_5):
-        return findings
-    older = (replace(each, verdict=None, newest=None) for each in findings)
-    return tuple(each for each in older if each.update or each.major or each.problem)
-
-
-def _conditions_if_supported(content: Json) -> tuple[Condition, ...] | None:
-    """Return the report's conditions, or None if the mesh may run a release that rejects that key."""
-    if release_to_record(content.get("release")) is None:
-        return None
-    return tuple(decode(Condition, each) for each in content["conditions"])

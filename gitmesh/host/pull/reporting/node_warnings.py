@@ -11,11 +11,8 @@ from msgspec.structs import replace
 
 from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import Declaration
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_5, can_read
-from gitmesh.core.model.node_warning import NodeWarning, WarningKind
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.open_bundle import OpenedBundle
-from gitmesh.host.node.clock import format_utc
 from gitmesh.host.node.disks import mount_of
 from gitmesh.host.node.programs import has_systemd
 from gitmesh.host.node.warning_state import WarningState
@@ -34,7 +31,7 @@ _RECHECK_SECONDS = 3000
 def add_warnings(
     node: LocalNode, result: PullResult, bundle: OpenedBundle, provided: ProvisionResult
 ) -> None:
-    """Store the node's warnings in `result`. Older formats get only a remark for each certificate."""
+    """Store the node's warnings in `result`."""
     before = _load_state(node.root)
     state = replace(before, mounts=_watched_mounts(node.root.path, bundle.declaration)).measured(node.now)
     if state.memory_low_since and not state.warns_of_memory and _is_backing_up(node.root):
@@ -44,13 +41,6 @@ def add_warnings(
         with suppress(OSError):  # the report matters more
             node.root.write(STATE_FILE, json.dumps(codec.encode(state)).encode(), 0o600)
     result.warnings = state
-    if not has_warnings_key(bundle.verified.deploy.formats):
-        result.remarks += map(_certificate_remark, state.certificates)
-
-
-def has_warnings_key(formats: str | None) -> bool:
-    """Return whether the readers of a deploy's formats accept `warnings` in a report."""
-    return can_read(formats or FIRST_RELEASE, V0_5)
 
 
 def _load_state(root: RootDir) -> WarningState:
@@ -103,10 +93,3 @@ def _edges(declaration: Declaration) -> Iterator[tuple[str, str]]:
         for contract, provision in spec.provides.items():
             if provision.adapter == "edge" and not spec.stopped:
                 yield id_, contract
-
-
-def _certificate_remark(warning: NodeWarning) -> str:
-    is_supplied = warning.kind is WarningKind.SUPPLIED_CERTIFICATE
-    advice = "supply a renewed one" if is_supplied else "its automatic renewal is overdue"
-    end = format_utc(warning.expires or 0)
-    return f"{warning.edge}: the certificate of {warning.subject} expires at {end}; {advice}"

@@ -17,7 +17,7 @@ _ROUND_COUNTS = (_MAX_EXACT_COUNT, 20, 50, 100, 1000)
 
 
 def loop_conditions(found: Iterable[ContainerRestarts]) -> Iterator[Condition]:
-    """Yield a condition for each container that keeps restarting. Older releases know the reasons too."""
+    """Yield a condition for each container that keeps restarting."""
     for each in found:
         message = f"{_container_prefix(each)}keeps restarting, {_describe(each)}"
         if each.is_loop:

@@ -13,7 +13,6 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, V0_5, can_read
 from gitmesh.core.model.heartbeat import is_staggered, next_heartbeat
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.restarts import RestartTally
@@ -151,16 +150,13 @@ class Sender(Struct, frozen=True):
         verified = self.newest.verified
         sign = self.node.keys.signing_key(verified.slice.sign)
         capacity, blocked, outcomes = None, None, None
-        formats = verified.deploy.formats or FIRST_RELEASE
-        if self._report_ref in due and can_read(formats, V0_4):
+        if self._report_ref in due:
             # The figures always change. They stay out of the outbox, so they never make a report due.
             capacity = measure_capacity(self.node.root.path, data_folders(self.newest.declaration))
             blocked = blocked_connections(self.node.root, self.newest.declaration) or None
-        if self._report_ref in due and can_read(formats, V0_5):
             # Every approval extends the lists, and a new result changes other keys of the report too.
-            node = self.node
-            outcomes = logged_outcomes(node.root, node.name, formats) or None
-        restarts = self.restarts if self.restarts and can_read(formats, V0_5) else None
+            outcomes = logged_outcomes(self.node.root, self.node.name) or None
+        restarts = self.restarts or None
         return {
             ref: sign_outgoing(
                 ref, sent, verified, sign, capacity, blocked=blocked, outcomes=outcomes, restarts=restarts

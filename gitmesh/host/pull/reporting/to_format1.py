@@ -1,7 +1,7 @@
 """Convert a pull's findings to the format 1 lists `waiting`, `failed` and `stands`. This module is pure.
 
-Release 0.1.0 reads only these lists. They also determine `gitmesh pull --format json`, the exit code and
-`Report.works`. `assess.from_format1` parses them. See
+Status reads assignments' states from them. They also determine `gitmesh pull --format json`, the exit
+code and `Report.works`. `assess.from_format1` parses them. See
 docs/development/decisions/0030-report-and-alert-by-cause.md.
 """
 

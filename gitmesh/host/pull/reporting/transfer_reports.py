@@ -61,7 +61,7 @@ def transfer_findings(node: LocalNode) -> Iterator[PullFinding]:
     """Yield the progress of the transfers that this node leads, and its problems in any transfer."""
     for journal in load_journals(node.root).values():
         transfer, progress = journal.transfer, journal.progress
-        if not transfer.nodes:  # an interrupted command; older formats lack the reasons below
+        if not transfer.nodes:  # an interrupted command
             if progress.error:
                 message = f"cannot finish an interrupted restore: {progress.error}"
                 yield PullFinding(Condition(transfer.assignment, Reason.APPLY_FAILED, message))

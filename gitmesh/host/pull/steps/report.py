@@ -14,7 +14,6 @@ from gitmesh.core.model.condition import Condition, Reason, with_start_times
 from gitmesh.core.model.confirmation import CopyState
 from gitmesh.core.model.declaration import stopped_assignments
 from gitmesh.core.model.failed_run import NO_OUTPUT
-from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.frozen_text import purged_message
 from gitmesh.core.model.mesh import Json
 from gitmesh.host.apply.outcome_log import has_served, record_outcomes
@@ -57,6 +56,7 @@ from gitmesh.host.pull.steps.fetch import last_accepted
 from gitmesh.host.pull.steps.fill import FillResult
 from gitmesh.host.pull.steps.provide import ProvideResult
 from gitmesh.host.pull.steps.verify import VerifyResult, reopen
+from gitmesh.repo.conversions.deployments import declares_sites
 from gitmesh.repo.git.transport import DiskFullError, RepoError
 from gitmesh.trust.documents import ApplyFailure, AssignmentNote, ReportedRemotes, ReportedWait
 from gitmesh.trust.errors import VerificationError, VerificationReason
@@ -107,7 +107,7 @@ def report_full_disk(node: LocalNode) -> None:
     bundle = reopen(node, last_accepted(node).accepted, Notes())
     if bundle is not None:
         maintain_git_reserve(node.root, bundle.declaration)
-        result = PullResult(node.name, gitmesh=bundle.declaration.gitmesh)
+        result = PullResult(node.name)
         _add_findings(node, result, [], bundle, is_disk_full=True)
         contents = outgoing_documents(
             bundle.verified, None, result, ProvisionResult(), load_outbox(node.root)
@@ -122,7 +122,6 @@ def _add_work(
     declaration = work.admitted.bundle.declaration
     _add_step_results(node, result, work)
     found = list(_collect_findings(node, work, surroundings))
-    result.gitmesh = declaration.gitmesh
     if declaration.gitmesh not in (None, __version__):
         result.remarks.append(f"gitmesh {declaration.gitmesh} is declared, but {__version__} is running")
     follow_image_check(node, result, is_enabled=declaration.check_images)
@@ -183,7 +182,7 @@ def _record_outcomes(node: LocalNode, work: StepResults, result: PullResult) -> 
             runtime,
             approval=approval,
             now=node.now,
-            formats=bundle.verified.deploy.formats or FIRST_RELEASE,
+            knows_sites=declares_sites(bundle.verified.deploy.formats),
             outdated_secrets=[id_ for id_, each in bundle.values.secrets.items() if each.is_outdated],
         )
         result.confirmed = confirm_revisions(bundle, filled, summary, work.provided.provision, working)

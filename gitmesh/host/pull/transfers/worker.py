@@ -22,7 +22,6 @@ from gitmesh.core.data.handover import FINAL, OUTCOMES, AwaitPeers, Enter, has_r
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.condition import Condition, with_start_times
 from gitmesh.core.model.controller_job import CONTROLLER_UNITS
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.transfer import Offer, Storage, TransferProgress
 from gitmesh.core.model.transfer import TransferPhase as Phase
@@ -159,11 +158,9 @@ class _TransferWorker:
 
     @property
     def _is_relaying(self) -> bool:
-        """Return whether this node downloads parts for providers, whose release can confirm them."""
-        formats = self._bundle.verified.deploy.formats or FIRST_RELEASE
-        is_supported = can_read(formats, V0_4) or self._own.relayed is not None
+        """Return whether this node downloads parts for providers."""
         has_point = any(not each.source.log for each in self._executor.outgoing)
-        return self._is_downloading and has_point and is_supported
+        return self._is_downloading and has_point
 
     def advance(self) -> float | None:
         """Run all possible steps. Return the seconds until the next try, or None if nothing is left."""
