@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 from gitmesh.assets import asset
-from gitmesh.catalogue.bundled import files_of, module_path, readable_by, release_files
+from gitmesh.catalogue.bundled import files_of, module_path, release_files
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Refusal, sort_refusals
 from gitmesh.core.resolve.resolver import resolve
@@ -43,11 +42,3 @@ def bundled_module(name: str) -> dict[str, bytes]:
     files = files_of(release_files(), path)
     files[path] = re.sub(rb"(?m)^    image: [^@\s]+(?=\s)", rb"\g<0>@sha256:" + b"5a" * 32, files[path])
     return files
-
-
-def fit_modules_to_release(mesh: Path) -> None:
-    """Give a copy of the template the modules that a mesh with its release would have received."""
-    modules = {str(each.relative_to(mesh)): each.read_bytes() for each in mesh.glob("modules/*/module.yaml")}
-    for path, blob in readable_by({"mesh.yaml": (mesh / "mesh.yaml").read_bytes()}, modules).items():
-        if path in release_files() and blob != modules[path]:
-            (mesh / path).write_bytes(blob)

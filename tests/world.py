@@ -32,7 +32,7 @@ from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.document_bytes import read_slice, unsigned_bytes
 from gitmesh.trust.documents import Confirm, Root
 from gitmesh.trust.keys import SigningKey, raw_sealing_key, read_key
-from tests.template import TEMPLATE, fit_modules_to_release
+from tests.template import TEMPLATE
 from tests.trust.confirms import seal_confirms
 from tests.whole_documents import declaration_blob
 
@@ -122,8 +122,6 @@ class World:
         """Set one value in a YAML file of the clone, as `gitmesh set` would."""
         file = self.mesh / path
         file.write_bytes(put(file.read_bytes(), keys, value))
-        if (path, keys) == ("mesh.yaml", ["gitmesh"]):
-            fit_modules_to_release(self.mesh)
 
     def enrol(self, node: str) -> None:
         """Generate the node's keys, and write the public keys to the clone."""

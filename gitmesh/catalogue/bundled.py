@@ -14,22 +14,13 @@ from zipfile import ZipFile
 
 from gitmesh import __version__
 from gitmesh.assets import asset
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, V0_4, V0_5, can_read, release_numbers
+from gitmesh.core.model.format_versions import release_numbers
 from gitmesh.repo.yaml.document import read
 
-DEFINITIONS_NEED = V0_3
-"""The oldest release that can read this release's modules and contracts."""
 _ARCHIVES = Path(__file__).with_name("releases")
 _DEFINITION = re.compile(r"modules/([^/]+)/module\.yaml|contracts/([^/]+)\.yaml")
 _STAMP = b"# Copied from gitmesh %b. `gitmesh catalogue update` needs this line to merge later versions.\n"
 _STAMP_LINE = re.compile(rb"^# Copied from gitmesh ([0-9][\w.]*)\. .*\n?", re.MULTILINE)
-_NEWER_KEYS = {
-    V0_4: re.compile(
-        rb", backup-live: (true|\[.*?\])|^    (versions|keep-capabilities|reload: {only): .*\n", re.MULTILINE
-    ),
-    V0_5: re.compile(rb"^    maintained: .*\n", re.MULTILINE),
-}
-"""The keys that each release added. Bundled modules write each on one line, so that it can be removed."""
 _MIN_SHARED_LINES = 0.5
 """A file with a smaller share of a bundled definition's lines only has the same name."""
 
@@ -67,32 +58,6 @@ def files_of(files: Mapping[str, bytes], main: str) -> dict[str, bytes]:
     """Return the files that belong to a definition."""
     prefix = main.removesuffix("module.yaml")
     return {path: blob for path, blob in files.items() if path.startswith(prefix)}
-
-
-def release_of_keys(definition: bytes) -> str:
-    """Return the newest release whose keys a copied definition has."""
-    present = [release for release, keys in _NEWER_KEYS.items() if keys.search(definition)]
-    return max([FIRST_RELEASE, *present], key=release_numbers)
-
-
-def without_newer_keys(files: Mapping[str, bytes], release: str = FIRST_RELEASE) -> dict[str, bytes]:
-    """Return bundled files without the keys that a controller running `release` refuses."""
-    older = dict(files)
-    for since, keys in _NEWER_KEYS.items():
-        if not can_read(release, since):
-            older |= {main: keys.sub(b"", older[main]) for main in definitions(files)}
-    return older
-
-
-def named_release(mesh_files: Mapping[str, bytes]) -> str:
-    """Return the release in mesh.yaml, or this one if that file is unreadable."""
-    settings = read("mesh.yaml", mesh_files["mesh.yaml"])[0] if "mesh.yaml" in mesh_files else None
-    return str(settings.get("gitmesh", FIRST_RELEASE)) if isinstance(settings, dict) else __version__
-
-
-def readable_by(mesh_files: Mapping[str, bytes], files: Mapping[str, bytes]) -> dict[str, bytes]:
-    """Return bundled `files` in the form for the release that a mesh names."""
-    return without_newer_keys(files, named_release(mesh_files))
 
 
 def contracts_of(files: Mapping[str, bytes], main: str) -> list[str]:

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from gitmesh import __version__
 from gitmesh.catalogue.bundled import definitions, module_path, origin_of, release_files, releases
 from gitmesh.core.model.database_images import database_from_image
-from gitmesh.core.model.format_versions import V0_4, can_read
 from gitmesh.images import tags
 from gitmesh.images.update import ImageLine, image_lines
 from gitmesh.repo.yaml.document import read
@@ -59,10 +58,10 @@ def _maintained_series() -> dict[str, Mapping[str, str]]:
 
 
 def with_bundled_range(files: Mapping[str, bytes], line: ImageLine) -> ImageLine:
-    """Restore the `versions` that a module loses when it is copied into a mesh with older formats."""
+    """Restore the `versions` that a module lost when an earlier release copied it into an old mesh."""
     origin = None if line.versions else origin_of(files, module_path(line.module))
-    if origin in releases() and can_read(origin, V0_4):
+    if origin in releases():
         for bundled in bundled_images(line.module, origin):
-            if bundled.repository == line.repository:
+            if bundled.repository == line.repository and (bundled.versions or bundled.is_sidecar):
                 return replace(line, versions=bundled.versions, is_sidecar=bundled.is_sidecar)
     return line

@@ -9,19 +9,16 @@ from msgspec import Struct
 from gitmesh import __version__
 from gitmesh.catalogue.bundled import (
     files_of,
-    named_release,
     origin_of,
     release_files,
-    release_of_keys,
     releases,
     stamped,
     unstamped,
-    without_newer_keys,
 )
 from gitmesh.catalogue.bundled_images import offered_image
-from gitmesh.core.model.format_versions import release_numbers
 from gitmesh.images import tags
 from gitmesh.images.update import ImageLine, image_lines, with_image
+from gitmesh.repo.conversions.modules import without_omitted_keys
 from gitmesh.repo.git.merge import MergeConflictError, merge_file
 from gitmesh.repo.yaml.document import read
 
@@ -44,9 +41,9 @@ def is_outdated(files: Mapping[str, bytes], main: str) -> bool:
 def _bundled_sides(files: Mapping[str, bytes], main: str) -> tuple[dict[str, bytes], dict[str, bytes]]:
     """Return a definition as it was copied into the mesh, and as it would be copied now."""
     base, theirs = files_of(release_files(origin_of(files, main)), main), files_of(release_files(), main)
-    copied = release_of_keys(files[main])
-    readable = max(copied, named_release(files), key=release_numbers)
-    return without_newer_keys(base, copied), without_newer_keys(theirs, readable)
+    if main in base:
+        base[main] = without_omitted_keys(base[main], files[main])
+    return base, theirs
 
 
 def merge_definition(files: Mapping[str, bytes], main: str) -> MergedDefinition:

@@ -8,9 +8,8 @@ from functools import cache, partial
 from msgspec import Struct
 
 from gitmesh import __version__
-from gitmesh.catalogue.bundled import DEFINITIONS_NEED, module_path, named_release, origin_of, releases
+from gitmesh.catalogue.bundled import module_path, origin_of, releases
 from gitmesh.catalogue.bundled_images import bundled_images, offered_image, with_bundled_range
-from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.image_overrides import pin_of
 from gitmesh.core.model.image_versions import repository, tag_of
 from gitmesh.images import tags
@@ -45,8 +44,6 @@ class _ModuleImages(Struct, frozen=True):
     lines: Mapping[str, ImageLine]
     origin: str | None
     shipped: Mapping[str, list[ImageLine]]
-    can_merge: bool
-    """Whether the mesh's release can read this release's modules."""
 
     def shipped_like(self, line: ImageLine, release: str | None) -> list[ImageLine]:
         return [each for each in self.shipped.get(release or "", ()) if each.repository == line.repository]
@@ -72,7 +69,6 @@ def _read_module(files: Mapping[str, bytes], name: str) -> _ModuleImages:
         },
         origin,
         {release: bundled_images(name, release) for release in releases()} if origin in releases() else {},
-        can_read(named_release(files), DEFINITIONS_NEED),
     )
 
 
@@ -120,7 +116,7 @@ def _update_command(module: _ModuleImages, line: ImageLine) -> str:
     """Return the command that replaces a module's own image. A merge keeps one that was held back."""
     copied = module.shipped_like(line, module.origin)
     if module.origin != __version__ and any(not tags.is_older(line.tag, each.tag) for each in copied):
-        return f"{'' if module.can_merge else 'gitmesh upgrade && '}gitmesh catalogue update {line.module}"
+        return f"gitmesh catalogue update {line.module}"
     wanted = [each.tag for each in module.offered_for(line, line.tag)]
     if line.versions and line.versions.starts_after(line.tag):
         wanted = [line.versions.first]

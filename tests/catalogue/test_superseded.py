@@ -1,9 +1,11 @@
 """Which images count as superseded, and how copies in older formats get the newer keys and images."""
 
+import re
+
 import pytest
 
 from gitmesh import __version__
-from gitmesh.catalogue.bundled import files_of, module_path, readable_by, release_files, stamped
+from gitmesh.catalogue.bundled import files_of, module_path, release_files, stamped
 from gitmesh.catalogue.bundled_images import bundled_images
 from gitmesh.catalogue.merge import merge_definition
 from gitmesh.catalogue.superseded import ServiceImages, superseded_images
@@ -134,11 +136,11 @@ def test_override_whose_update_is_not_deployed_yet_is_not_blamed():
     assert superseded_images(files, [service], lambda _: [f"2.9.2@{DIGEST}"]) == {service.id: ()}
 
 
-def test_maintained_series_arrive_with_the_format_that_has_them():
+def test_copy_that_an_old_mesh_received_without_maintained_series_gets_them():
     main = module_path("postgres")
-    copy = stamped(readable_by(settings(V0_4), files_of(release_files(), main)))
+    copy = stamped(files_of(release_files(V0_7), main), V0_7)
+    copy[main] = re.sub(rb"(?m)^    maintained: .*\n", b"", copy[main])
     assert b"versions:" in copy[main] and b"maintained:" not in copy[main]
-    assert not merge_definition(copy | settings(V0_4), main).changes
     merged = merge_definition(copy | settings(__version__), main)
     assert merged.changes == stamped({main: release_files()[main]})
 

@@ -28,7 +28,6 @@ from gitmesh.trust.documents import Report
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from tests.deploy.operators import ADA, BOB, approve, create_approved_world, deployed_approval, push_web_name
 from tests.real import PROJECT
-from tests.template import fit_modules_to_release
 from tests.vault.helpers import unseal
 from tests.world import DAY, NODES, World, git, with_api_at_a_port
 
@@ -156,7 +155,6 @@ def deploy_with_release(folder: Path, gitmesh: str, files: Mapping[str, str] | N
     world.write(caddy, with_api_at_a_port((world.mesh / caddy).read_text()))
     for path, text in (files or {}).items():
         world.write(path, text)
-    fit_modules_to_release(world.mesh)
     world.commit_push("in the first formats")
     assert world.deploy().refusals == ()
     git(world.mesh, "fetch", "-q")
@@ -201,7 +199,6 @@ def test_another_major_version_of_a_database_is_refused_before_the_merge(
     old = module.replace("    upgrade: {major: manual}\n", "")
     world = deploy_with_release(tmp_path, "", {path: old})
     world.write(path, (old if not upgrade else module).replace("/postgres:18.", "/postgres:19."))
-    fit_modules_to_release(world.mesh)
     world.commit_push("PostgreSQL 19")
     refusal = single_refusal(world)
     assert refusal.code is Code.UPGRADE_UNSAID and "data is from version 18" in refusal.message

@@ -12,7 +12,7 @@ import pytest
 
 from gitmesh import __version__
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY
-from gitmesh.catalogue.bundled import readable_by, release_files
+from gitmesh.catalogue.bundled import release_files
 from gitmesh.core.model.format_versions import FORMAT_RELEASES, V0_5, can_read
 from gitmesh.trust import canonical
 from gitmesh.trust.envelope import DocumentKind, read_unverified, sign
@@ -127,8 +127,7 @@ def test_releases_that_get_the_current_modules_accept_them(tmp_path_factory, rel
     program = ReleasedProgram.extract(release, tmp_path_factory.mktemp("program"))
     world = World.begin(tmp_path_factory.mktemp("world"), int(time.time()))
     world.edit("mesh.yaml", ["gitmesh"], release)
-    settings = {"mesh.yaml": (world.mesh / "mesh.yaml").read_bytes()}
-    for path, blob in readable_by(settings, release_files()).items():
+    for path, blob in release_files().items():
         if path.startswith(NEEDING_V0_5) and not can_read(release, V0_5):
             continue  # `add` refuses them with `release-needed`
         world.write(path, re.sub(r"(?m)^( +image: [^@\s]+)(?=\s)", rf"\1@sha256:{'a' * 64}", blob.decode()))

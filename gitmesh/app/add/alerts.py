@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.app.edits.assign import AssignOptions
-from gitmesh.app.edits.replica_edits import available_watcher
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.hand import refuse_marked_line
 from gitmesh.app.nodes.site import Site
@@ -32,10 +31,10 @@ from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.expectation import Expectation
 from gitmesh.assess.status import ALERTS
 from gitmesh.assess.verdict import Outcome
-from gitmesh.catalogue.bundled import module_path, named_release, origin_of
+from gitmesh.catalogue.bundled import module_path, origin_of
+from gitmesh.core.model.alerts import choose_watcher
 from gitmesh.core.model.behind_proxy import EDGE_SEAT
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.format_versions import V0_5, V0_6, can_read, raise_release_fix
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.list_keys import REPLICAS
 from gitmesh.core.model.mesh import Assignment, Mesh
@@ -78,7 +77,6 @@ class AlertSetup(Struct, frozen=True):
 
     def complete(self, tree: Checkout, prompter: AlertPrompter | None) -> AlertSetup:
         """Return the setup with the operator's answers, and with the requirements that its values imply."""
-        _check_format(tree)
         current = next(iter(tree.assignments_of(self.name)), None)
         setup = self
         if prompter and self.wishes == AssignOptions() and not self.secrets:
@@ -167,13 +165,13 @@ class AlertSetup(Struct, frozen=True):
         is_set = any(each.partition("=")[0].rstrip("+-") == REPLICAS.name for each in self.wishes.values)
         if node is None or is_set or self.wishes.replicas is not None or tree.services_running(ALERTS):
             return self
-        return replace(self, wishes=replace(self.wishes, replicas=available_watcher(tree, node)))
+        return replace(self, wishes=replace(self.wishes, replicas=choose_watcher(tree.mesh, [node])))
 
     def risk_notes(self, after: Checkout, id_: str) -> Iterator[str]:
         """Yield a note for each node whose loss no alert can report."""
         resolution, node = after.resolve()[0], node_of(id_)
         sender = resolution.mesh.assignments[id_]
-        path = set() if sender.replicas and can_read(resolution.formats, V0_6) else {node}
+        path = set() if sender.replicas else {node}
         if relay := resolution.bindings.get((id_, "smtp")):
             path.add(node_of(relay.by))
             yield f"mail goes through {relay.by}, so none arrives while that service or its node is down"
@@ -216,14 +214,6 @@ def _mail_values(given: Sequence[str]) -> tuple[str, ...]:
 def _failed_test_marker(checkout: Checkout, name: str) -> Path:
     """Return a file that exists if this clone's last test failed. The node reports that a minute later."""
     return OperatorClone(checkout.folder).git_path("--git-common-dir") / f"gitmesh-failed-test-{name}"
-
-
-def _check_format(tree: Checkout) -> None:
-    if not can_read(named_release(tree.files), V0_5):
-        fix = raise_release_fix(tree.mesh.gitmesh, "run this command again", V0_5)
-        raise RefusedError(
-            f"the alerts service needs a newer gitmesh on the nodes\nfirst {fix.text}", fix.command
-        )
 
 
 def _has_relay(mesh: Mesh) -> bool:

@@ -42,7 +42,7 @@ from gitmesh.app.keys.hand import hand_secret
 from gitmesh.app.keys.secret_variable import set_secret_variable
 from gitmesh.app.workspace.arguments import check_node_exists, describe_setting
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.shipped import contract_paths, reads_current_definitions, shipped_modules
+from gitmesh.app.workspace.shipped import contract_paths, shipped_modules
 from gitmesh.catalogue.bundled import contracts_of, module_path, origin_of, release_files
 from gitmesh.catalogue.listing import list_entries
 from gitmesh.core.model.exclusive_database import is_exclusive
@@ -232,7 +232,7 @@ class Addition(Struct, frozen=True):
         }
         taken = {seat for each in mesh.modules.values() if each.name in rivals for seat in each.seats}
         seats = (each for each in module.seats if each not in (*taken, *GUARDED_SEATS))
-        if wishes.auto_use is None and reads_current_definitions(mesh):
+        if wishes.auto_use is None:
             wishes = replace(wishes, auto_use=True)
         if self._environment(node) != PRODUCTION:
             return wishes

@@ -15,7 +15,6 @@ from gitmesh.app.workspace.arguments import parse_value
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.adopt.assignment import Adoption
 from gitmesh.core.adopt.inspect_output import RunningContainer
-from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json, Mesh, SourceDatabase
 from gitmesh.core.model.system_folders import unsafe_place_problem
@@ -129,8 +128,6 @@ def add_database_sources(
 ) -> None:
     """Add a `from` entry for each database that must be copied because its server is not its new provider."""
     mesh, containers = resolution.mesh, adoption.containers.values()
-    if not can_read(resolution.formats, V0_2) and not is_imported_module(draft.checkout, adoption.module):
-        return  # older nodes cannot wait for a copy; `note_database_copies` explains what to do
     module = mesh.modules[adoption.module]
     taken = [one for each in adopted for one in each.containers.values()]
     old_redis = [each for each in replaced_redis(module, containers, running) if each not in taken]

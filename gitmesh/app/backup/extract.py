@@ -251,7 +251,5 @@ def _remote_error(route: access.Route, code: int, stderr: bytes) -> CommandError
     try:
         failure = convert(json.loads(last_line), ExtractFailure)
     except (ValueError, ValidationError):
-        if code == UsageError.exit_code:
-            return CommandError(f"gitmesh on {route.host} is too old for --extract", "gitmesh upgrade")
         return CommandError(f"gitmesh exited with {code} on {route.host}: {last_line}")
     return (UsageError if failure.is_usage else CommandError)(failure.message, failure.command)

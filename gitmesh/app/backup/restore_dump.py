@@ -10,11 +10,10 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.log import announce_lock_wait, warn
+from gitmesh.app.log import announce_lock_wait
 from gitmesh.app.names import candidates_hint, matching_ids, only_match
 from gitmesh.app.remote import access
 from gitmesh.app.remote.ssh import run_over_ssh
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.core.model.schedule import RELEASE
 
@@ -99,13 +98,6 @@ def restore_database(
     declaration = access.local_declaration(root)
     node = declaration.node
     database = _select_database(name, list(databases_of(declaration)), node)
-    is_legacy = not can_read(declaration.gitmesh or FIRST_RELEASE, V0_4)
-    if is_legacy and database.server.adapter == "postgres" and not trust_dump:
-        trust_dump = True
-        warn(
-            f"warning: in formats before {V0_4}, PostgreSQL's superuser loads the dump, which can change "
-            "anything on its server; after `gitmesh upgrade`, that needs --trust-dump"
-        )
     into = Endpoint(Storage.DATABASE, node, database.owner, database.provider)
     part = Part(database.to.rpartition(".")[2], Endpoint(Storage.FILE, node, ""), into)
     transfer = Transfer(

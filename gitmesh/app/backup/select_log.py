@@ -21,7 +21,6 @@ from gitmesh.assess.outcomes import node_running
 from gitmesh.assess.status import MeshStatus
 from gitmesh.core.data.writers import is_first_arrival, past_database, past_writer
 from gitmesh.core.model.backup import BEFORE_RELEASE, Point
-from gitmesh.core.model.format_versions import V0_7, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.transfer import LogSelection
@@ -152,7 +151,7 @@ def _find_writer(checkout: Checkout, status: MeshStatus, id_: str, name: str, se
     if identity == present and (log := _reported_log(status, provider)):
         return _Writer(provider, log)
     former = assignments_by_identity(checkout.mesh).get(identity)
-    if former and can_read(status.formats, V0_7) and (log := _reported_log(status, former.id)):
+    if former and (log := _reported_log(status, former.id)):
         return _Writer(former.id, log, past_database(then, entry, name) or entry.resources[name].as_)
     raise _UnreachableError(f"`{name}` was not at {provider} then, whose log has only its later data")
 

@@ -10,7 +10,6 @@ from gitmesh.app.status.published import PublishedMesh, fetch_with_reports
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.data.former_copies import possible_copies
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_5, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.repo.git.run import RepoError
 from gitmesh.trust.documents import NodeState, RunState
@@ -36,8 +35,7 @@ def require_stopped_if_replicated(name: str, repo: Path | None, credentials: Pat
         checkout = open_mesh(repo, quiet=True)
     except (CommandError, RepoError):
         return
-    if can_read(checkout.mesh.gitmesh or FIRST_RELEASE, V0_5):
-        checkout = checkout.fetched()
+    checkout = checkout.fetched()
     for lead, entry in checkout.record.assignments.items():
         names = {
             f"{lead}.{requirement}": each.name or each.as_ for requirement, each in entry.resources.items()

@@ -7,7 +7,6 @@ from contextlib import suppress
 
 from gitmesh.app.checks.git_hints import untracked_warnings
 from gitmesh.app.checks.unused_settings import unused_setting_warnings
-from gitmesh.app.workspace.bundled_jobs import has_bundled_host_jobs
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.catalogue.literals import (
     MeshLiterals,
@@ -22,7 +21,6 @@ from gitmesh.core.definition.podman_limits import podman_warnings
 from gitmesh.core.definition.provides import provision_warnings
 from gitmesh.core.definition.served_names import unread_name_warnings
 from gitmesh.core.definition.unused import consumed_fields, enforced_field_warnings
-from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, relocate_refusal
 from gitmesh.core.resolve.checks.backup_checks import (
     backup_warnings,
@@ -57,7 +55,7 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
     given, consumed = MeshLiterals.of(mesh), consumed_fields(mesh.modules.values())
     names, own = {mesh.name, *mesh.nodes}, mesh_specific_names(mesh)
     found = [*public_address_warnings(mesh), *name_server_warnings(mesh)]
-    found += (each for each in resolution.warnings if not _is_left_to_upgrade(checkout, each))
+    found += resolution.warnings
     found += unmounted_path_warnings(resolution)
     found += ownership_warnings(resolution, checkout.record)
     found += leftover_port_warnings(mesh)
@@ -98,12 +96,6 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
                 *(each for each in literal_warnings(module, given) if each.at not in reported),
             ]
     return [relocate_refusal(each, mesh.dropped_in) for each in found]
-
-
-def _is_left_to_upgrade(checkout: Checkout, warning: Refusal) -> bool:
-    """Return whether `warning` only asks to grant a bundled host job, which needs no decision."""
-    module = checkout.mesh.modules.get(module_of(warning.subject))
-    return warning.code is Code.GRANT_MISSING and bool(module and has_bundled_host_jobs(checkout, module))
 
 
 def reverted_handed_files(checkout: Checkout) -> dict[str, bytes]:

@@ -45,7 +45,6 @@ from gitmesh.app.workspace.git_advice import fetch_command
 from gitmesh.catalogue.image_facts import image_warnings
 from gitmesh.core.data.orphans import orphans_of, reclaim_settings
 from gitmesh.core.data.requirements import is_fixed_secret, stateful_requirements
-from gitmesh.core.model.format_versions import V0_2, can_read, raise_release_fix
 from gitmesh.core.model.hosted import MAX_CONNECTIONS, NOT_BACKED_UP, administers_hosted_server
 from gitmesh.core.model.hostname import normalise_name
 from gitmesh.core.model.identity import make_identity
@@ -123,8 +122,6 @@ def assign_module(
     if id_ not in checkout.mesh.assignments or options.uses:
         _choose_hosted_servers(draft, id_, prompter)
     notes = complete_assignment(draft, module, id_, prompter)
-    if options.fresh:
-        _check_fresh_supported(draft, id_, options.fresh)
     notes += _separate_service_notes(checkout, module, node)
     if options.replicas is not None:
         notes += public_change_notes(checkout, draft.after())
@@ -482,22 +479,6 @@ def _mark_fresh(draft: AssignmentDraft, module: Module, node: str, name: str) ->
     return []
 
 
-def _check_fresh_supported(draft: AssignmentDraft, id_: str, fresh: Sequence[str]) -> None:
-    """Raise CommandError if the mesh's formats are too old to tell a node to reset data in place."""
-    resolution, _ = draft.after().resolve()
-    if can_read(resolution.formats, V0_2):
-        return
-    kept, new = draft.checkout.record.of(id_), resolution.record.of(id_)
-    for name in fresh:
-        previous = kept.places.get(name) or kept.providers.get(name)
-        if previous is not None and previous == (new.places.get(name) or new.providers.get(name)):
-            first = raise_release_fix(draft.checkout.mesh.gitmesh, "run this command again")
-            message = (
-                f"the release set in mesh.yaml cannot reset `{name}` of {id_} in place\nfirst {first.text}"
-            )
-            raise CommandError(message, first.command)
-
-
 def _check_optional(module: Module, name: str) -> None:
     """Raise UsageError unless `name` is an optional requirement of the module."""
     if not lookup_requirement(module, name).optional:
@@ -549,7 +530,7 @@ def _missing_value_keys(refusals: Iterable[Refusal], id_: str) -> list[str]:
 
 
 def _lacks_connection_total(draft: AssignmentDraft, module: Module, id_: str) -> bool:
-    """Return whether a new hosted server has no stated total. Scripts and older meshes may omit it."""
+    """Return whether a new hosted server has no stated total. Scripts may omit it."""
     is_new = id_ not in draft.checkout.mesh.assignments
     if not (is_new and administers_hosted_server(module) and MAX_CONNECTIONS in module.requires):
         return False

@@ -38,7 +38,6 @@ from gitmesh.app.workspace.arguments import (
     validate_value,
 )
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.shipped import reads_current_definitions
 from gitmesh.core.model.container_settings import setting_key, settings_of
 from gitmesh.core.model.http_service import is_service_contract
 from gitmesh.core.model.identity import identity_of
@@ -174,7 +173,7 @@ def _provider_change_hint(mesh: Mesh, consumer: str, name: str) -> str:
         return f"{pin}  # or: git rm {assignment.at.file}"
     if requirement is None and (route := name.removesuffix("-sign-in")) != name:
         return f"{pin}  # or, to admit everyone: gitmesh set {consumer} {route}.sign-in=false"
-    if requirement is not None and requirement.optional and reads_current_definitions(mesh):
+    if requirement is not None and requirement.optional:
         return f"{pin}  # or: gitmesh assign {assignment.module} {assignment.node} --without {name}"
     return pin
 

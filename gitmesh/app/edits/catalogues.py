@@ -18,7 +18,7 @@ from gitmesh.app.log import warn
 from gitmesh.app.workspace.behind_main import as_pushed
 from gitmesh.app.workspace.checkout import Checkout, find_enclosing_mesh
 from gitmesh.app.workspace.shipped import STARTER_APPLICATIONS, bundled_contracts_for, unused_starter_files
-from gitmesh.catalogue.bundled import definitions, module_path, named_release, release_files
+from gitmesh.catalogue.bundled import definitions, module_path, release_files
 from gitmesh.catalogue.lint import DEFINITIONS, LintResult
 from gitmesh.catalogue.lint import lint as linted
 from gitmesh.catalogue.selection import module_names, needed_contracts, providers_left_out, select_modules
@@ -32,7 +32,6 @@ from gitmesh.catalogue.vendor import (
     vendored_files,
     with_pin,
 )
-from gitmesh.core.model.format_versions import V0_6, can_read, raise_release_fix
 from gitmesh.core.model.ids import NAME
 from gitmesh.core.model.refusal import CANNOT_RUN, At, Refusal, sort_refusals
 from gitmesh.core.model.vendored import describe_versions
@@ -122,7 +121,7 @@ def prepare_vendor(checkout: Checkout, name: str, remote: str, only: Sequence[st
     url, commit = split_remote(remote)
     fetched = _fetch(url, commit)
     source = _Source(name, url, fetched, fetched.find_tag(commit))
-    return _vendor_change(checkout, source, None, _parse_selection(checkout, only))
+    return _vendor_change(checkout, source, None, _parse_selection(only))
 
 
 def prepare_update(
@@ -144,7 +143,7 @@ def prepare_update(
     if pinned and commit is not None:
         raise UsageError("--pinned and --commit cannot be used together")
     old_pin = pins[name]
-    selection = _parse_selection(checkout, only) if only else old_pin.only
+    selection = _parse_selection(only) if only else old_pin.only
     fetched = _fetch(old_pin.remote, old_pin.commit if pinned else commit)
     _warn_of_moved_tag(name, old_pin, fetched)
     tag = old_pin.tag if pinned else fetched.find_tag(commit, old_pin.tag)
@@ -194,19 +193,10 @@ def _warn_of_moved_tag(name: str, pin: Pin, fetched: CatalogueCommit) -> None:
         warn(f"warning: the tag {pin.tag} of `{name}` has moved from {pin.commit[:12]} to {now[:12]}")
 
 
-def _reads_new_pin_keys(checkout: Checkout) -> bool:
-    return can_read(named_release(checkout.files), V0_6)
-
-
-def _parse_selection(checkout: Checkout, only: Sequence[str]) -> tuple[str, ...]:
+def _parse_selection(only: Sequence[str]) -> tuple[str, ...]:
     """Return the modules that the values of --only name, or () for all."""
     names = {name for each in only for name in each.split(",")}
-    if not names or _ALL_MODULES in names:
-        return ()
-    if not _reads_new_pin_keys(checkout):
-        fix = raise_release_fix(checkout.mesh.gitmesh, "run this command again", V0_6)
-        raise RefusedError(f"--only needs format {V0_6}\n{fix.text}", fix.command)
-    return tuple(sorted(names))
+    return () if _ALL_MODULES in names else tuple(sorted(names))
 
 
 def _without_refused_additions(
@@ -222,7 +212,7 @@ def _without_refused_additions(
     refused -= select_modules(files, vendored).keys()
     blocking = [name for name in offered if refused & select_modules(files, [name]).keys()]
     accepted = tuple(name for name in offered if name not in blocking)
-    if not (blocking and accepted and _reads_new_pin_keys(checkout)):
+    if not (blocking and accepted):
         return ()
     warn(
         f"warning: left out {', '.join(blocking)}, which this mesh would refuse; {FILE} will list the other "
@@ -347,10 +337,9 @@ def _diff_vendored(
     # The mesh gets its own copies, so that it resolves alike with every version of gitmesh.
     changed |= bundled_contracts_for(checkout.with_files(changed), needed_contracts(files))
     actions = changed_paths(checkout.files, checkout.with_files(changed).files)
-    recorded = pin if _reads_new_pin_keys(checkout) else replace(pin, tag=None)
-    if recorded != old_pin:
+    if pin != old_pin:
         with edit_errors(FILE):
-            changed[FILE] = with_pin(checkout.files.get(FILE, b""), name, recorded)
+            changed[FILE] = with_pin(checkout.files.get(FILE, b""), name, pin)
     lines, left = diff(before, files, name)
     return changed, VendorResult(
         name=name,

@@ -17,12 +17,11 @@ from gitmesh.app.edits.renamed_settings import keep_renamed_calls
 from gitmesh.app.edits.save_edits import Changes, edit_errors
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.core.model.format_versions import is_strict
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Json, Mesh
 from gitmesh.core.model.replicas import all_copies
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
 from gitmesh.core.plan.shared_files import changed_modules
-from gitmesh.core.resolve.grants import HOST_JOB
+from gitmesh.core.resolve.grants import HOST_JOB, lacking_host_job_grant
 from gitmesh.deploy.resolve_commit import compose_or_refuse
 from gitmesh.repo.load.catalogues import FILE as PINS
 from gitmesh.repo.yaml.document import read
@@ -227,7 +226,8 @@ def _earlier_assignment(current: Checkout, earlier: Checkout, service: Assignmen
         draft = AssignmentDraft.of(current, service.module, service.node)
         path, new = draft.path, draft.blob
         old = AssignmentDraft.of(earlier, service.module, service.node).blob
-    if HOST_JOB in service.grants and not is_strict(earlier.mesh.gitmesh):  # the jobs ran without a grant
+    # In a commit from before this grant existed, the jobs ran without it.
+    if HOST_JOB in service.grants and was in lacking_host_job_grant(earlier.mesh):
         old = add(old, "grants", HOST_JOB)
     entries = {*_entries_of(path, new), *_entries_of(path, old)} - _outdated_entries(current.mesh, was)
     restored = _restore_keys(path, new, old, sorted(entries))

@@ -9,12 +9,12 @@ from gitmesh.app.edits.save_edits import edit_errors
 from gitmesh.app.workspace.arguments import is_pinnable
 from gitmesh.core.data.requirements import stateful_requirements
 from gitmesh.core.model.connection_limit import limit_settings
-from gitmesh.core.model.format_versions import release_to_record
 from gitmesh.core.model.mesh import Mesh, Module, ProviderKind
 from gitmesh.core.model.oidc_client import client_settings
 from gitmesh.core.model.route import OPTIONS
 from gitmesh.core.resolve.assignment_schema import is_handed, value_schemas
 from gitmesh.core.resolve.grants import possible_grants
+from gitmesh.repo.conversions.old_controllers import reads_empty_sections
 from gitmesh.repo.load.assignments import PLACED
 from gitmesh.repo.yaml.edit import with_headings
 
@@ -48,8 +48,8 @@ def add_values_headings(draft: AssignmentDraft, module: Module) -> None:
 
 
 def _add_headings(draft: AssignmentDraft, sections: Mapping[tuple[str, ...], Mapping[str, str]]) -> None:
-    """Add heading comments to the draft's `sections`, unless the mesh targets release 0.1.0."""
-    if release_to_record(draft.checkout.mesh.gitmesh):  # 0.1.0 refuses empty sections
+    """Add heading comments to the draft's `sections`."""
+    if reads_empty_sections(draft.checkout.mesh):
         with edit_errors(draft.path):
             for keys, names in sections.items():
                 draft.blob = with_headings(draft.blob, keys, names)

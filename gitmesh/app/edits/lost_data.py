@@ -217,7 +217,7 @@ def restore_services(checkout: Checkout, services: Sequence[LostService]) -> Cha
 def _beside_old_copies(checkout: Checkout, service: LostService) -> Checkout:
     """Give a new path to each directory that starts empty on an orphan which its node cannot set aside.
 
-    That needs format 0.7.0, and a copy of the same service that is not being purged.
+    That needs a copy of the same service that is not being purged.
     """
     record, node = checkout.record, node_of(service.target)
     orphans = (*record.orphans.values(), *record.purging.values())

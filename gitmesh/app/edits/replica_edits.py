@@ -8,7 +8,6 @@ from gitmesh.app.edits.assignment_draft import AssignmentDraft
 from gitmesh.app.edits.save_edits import Changes, changes_between
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.alerts import choose_watcher, lone_sender
-from gitmesh.core.model.format_versions import V0_6, can_read, formats_of
 from gitmesh.core.model.mesh import Assignment
 
 
@@ -35,16 +34,10 @@ def replace_replicas(checkout: Checkout, old: str, new: str, module: str | None 
     for each in checkout.mesh.assignments.values():
         if old in each.replicas and module in (None, each.module):
             nodes = {*each.replicas, new} - {old, each.node}
-            if each == sender and not nodes and (watcher := available_watcher(checkout, each.node, old)):
+            if each == sender and not nodes and (watcher := choose_watcher(checkout.mesh, [each.node, old])):
                 nodes = {watcher}
             after = with_copies_on(after, each, nodes)
     return after
-
-
-def available_watcher(checkout: Checkout, *excluded: str) -> str | None:
-    """Return a node that can watch the alerting node, or None if there is none or the formats are too old."""
-    is_supported = can_read(formats_of(checkout.mesh.gitmesh, checkout.record), V0_6)
-    return choose_watcher(checkout.mesh, excluded) if is_supported else None
 
 
 def watch_from_second_node(after: Checkout, node: str) -> Changes:
@@ -53,7 +46,7 @@ def watch_from_second_node(after: Checkout, node: str) -> Changes:
     members = {name for name, each in after.mesh.nodes.items() if each.is_member}
     if sender is None or sender.replicas or sender.spread or members - {node} != {sender.node}:
         return {}
-    if available_watcher(after, sender.node) != node:
+    if choose_watcher(after.mesh, [sender.node]) != node:
         return {}
     watched = with_copies_on(after, sender, [node])
     return {} if watched.resolve()[1] else changes_between(after, watched)

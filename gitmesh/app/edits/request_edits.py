@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from gitmesh.app.edits.save_edits import edit_errors
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.core.model.format_versions import release_to_record
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At
+from gitmesh.repo.conversions.old_controllers import reads_drop_ins
 from gitmesh.repo.load.drop_ins import SHARED, DropInEntry, Keys, effective_entries, entries, places
 from gitmesh.repo.load.earlier_names import current_secret_id
 from gitmesh.repo.yaml.document import check, read
@@ -65,12 +65,11 @@ def _target_files(
 ) -> list[str]:
     """Return the files to write an entry to: those that already have it, or a new drop-in file.
 
-    A generation always gets a drop-in file, because the highest wins. A 0.1.0 mesh uses the shared file,
-    because that release ignores drop-in folders.
+    A generation always gets a drop-in file, because the highest wins.
     """
     if same and type(value) is not int:
         return [each.at.file for each in same]
-    return [f"{kind}.d/{keys[-1]}.yaml" if release_to_record(checkout.mesh.gitmesh) else SHARED[kind].file]
+    return [f"{kind}.d/{keys[-1]}.yaml" if reads_drop_ins(checkout.mesh) else SHARED[kind].file]
 
 
 def _edit_entry(blob: bytes, keys: Keys, value: Json, listed: bool) -> bytes:

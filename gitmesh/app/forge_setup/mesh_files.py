@@ -11,7 +11,7 @@ from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import committed_bytes
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_8, can_read
+from gitmesh.core.model.format_versions import awaits_upgrade
 from gitmesh.core.model.heartbeat import DEFAULT_POLL_INTERVAL, shortest_interval
 from gitmesh.core.model.schedule import seconds
 from gitmesh.deploy.standby import ROLE_VARIABLE
@@ -29,7 +29,7 @@ def setup_changes(
 ) -> dict[str, bytes | None]:
     """Return the files that differ from what the forge needs. None deletes a file."""
     mesh, blob = checkout.mesh, checkout.files["mesh.yaml"]
-    default = DEFAULT_POLL_INTERVAL if can_read(mesh.gitmesh or FIRST_RELEASE, V0_8) else "1m"
+    default = "1m" if awaits_upgrade(mesh.gitmesh) else DEFAULT_POLL_INTERVAL
     interval = max(seconds(mesh.poll_interval or default), shortest_interval(len(mesh.nodes)))
     timer = _SLOW_TIMER if interval <= 30 else _QUICK_TIMER
     files, folder = {**ci.files, **dict(_polling_controller(checkout, timer))}, checkout.folder

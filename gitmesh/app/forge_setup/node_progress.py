@@ -15,7 +15,6 @@ from gitmesh.app.keys.first_keys import ROOT_FILE
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.origin import open_origin
-from gitmesh.core.model.format_versions import V0_4, can_read
 from gitmesh.core.model.frozen_text import is_deployment_missing
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.mesh import Node
@@ -87,16 +86,16 @@ def fetch_progress(checkout: Checkout, old: str | None, tested: Collection[str] 
         if each.epoch == epochs[each.node]
     }
     keys, pending = needed_keys(resolution, reports), {}
-    with_access = set(tested)
     for name in sorted(name for name in epochs if mesh.nodes[name].state != "revoked"):
         remotes = reports[name].remotes if name in reports else None
         has_keys = all(key for (node, _), key in keys.items() if node == name)
-        if remotes is None or remotes.origin != without_credentials(mesh.origin) or not has_keys:
+        if (
+            remotes is None
+            or remotes.origin != without_credentials(mesh.origin)
+            or not has_keys
+            or (remotes.problem and is_deployment_missing(remotes.problem))
+        ):
             pending[name] = "its next pull"
-        elif remotes.problem and is_deployment_missing(remotes.problem):
-            pending[name] = "its next pull"
-            if not can_read(reports[name].client, V0_4):  # it has read origin, and cannot test more yet
-                with_access.add(name)
         elif remotes.problem:
             pending[name] = f"its next pull; the last attempt failed: {remotes.problem}"
     is_announced = (deployed.origin, deployed.mailbox, deployed.forge) == (
@@ -111,7 +110,7 @@ def fetch_progress(checkout: Checkout, old: str | None, tested: Collection[str] 
         is_deployed=True,
         is_announced=is_announced,
         online=online,
-        with_access=frozenset(with_access),
+        with_access=frozenset(tested),
     )
 
 

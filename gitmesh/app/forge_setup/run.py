@@ -45,7 +45,6 @@ from gitmesh.app.workspace.local_git import clone_origin_url, git_output, has_un
 from gitmesh.app.workspace.mesh_forge import reviewed_forge, self_hosting_warning
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.origin import scratch_repo
-from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.forge.base import Forge, ForgeChange, MissingProtection
 from gitmesh.forge.connect import detect_kind, normalise_url, open_forge
@@ -227,12 +226,6 @@ class _Setup(Struct):
         resolution, refusals = checkout.resolve()
         if refusals:
             raise RefusedError("main does not resolve; nothing was changed", "gitmesh check")
-        if not can_read(resolution.formats, V0_3):
-            raise RefusedError(
-                f"nodes can switch to a forge only if the mesh uses the formats of gitmesh {V0_3}\n"
-                f"mesh.yaml needs `gitmesh: '{V0_3}'` or later",
-                "gitmesh upgrade",
-            )
         controller = node_of(resolution.holders.get("mesh-controller", ""))
         if not controller and (old or not any((folder / each).exists() for each in _CI_CONTROLLERS)):
             raise RefusedError(

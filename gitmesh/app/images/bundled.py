@@ -23,7 +23,6 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.shipped import (
     has_been_used,
     missing_contracts,
-    reads_current_definitions,
     shipped_files,
     shipped_modules,
 )
@@ -154,10 +153,7 @@ def _contract_updates(checkout: Checkout, name: str) -> Changes:
 
     Bundled contracts only gain optional parts, so the mesh's other modules keep resolving.
     """
-    paths = (
-        contracts_of(release_files(), module_path(name)) if reads_current_definitions(checkout.mesh) else []
-    )
-    merged = (_merge(checkout, path) for path in paths)
+    merged = (_merge(checkout, path) for path in contracts_of(release_files(), module_path(name)))
     return {path: blob for each in merged if not each.conflicts for path, blob in each.changes.items()}
 
 
@@ -225,11 +221,6 @@ def prepare_bundled_update(
         conflicts += merged.conflicts
     replaced = list(_replaced_images(checkout, changes, conflicts))
     changes |= _select_images(checkout, changes, replaced, on_progress).changes
-    if changes and not reads_current_definitions(checkout.mesh):
-        warn(
-            f"older releases may reject these files\n"
-            f"first deploy `gitmesh: '{__version__}'` in mesh.yaml by running `gitmesh upgrade`"
-        )
     after = checkout.with_files(changes)
     refusals, planned = evaluate_change(checkout, after, tuple(changes))
     lines, left = diff(checkout.files, after.files, truncate=truncate)

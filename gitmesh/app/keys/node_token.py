@@ -15,7 +15,6 @@ from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.declare.declarations import build_remotes_spec
-from gitmesh.core.model.format_versions import V0_7, is_strict
 from gitmesh.core.model.ids import NAME
 from gitmesh.core.model.mesh import Json, Keys, Node
 from gitmesh.repo.yaml.edit import drop, put
@@ -113,7 +112,7 @@ def issue_token(checkout: Checkout, file: NodeFile, token_file: Path | None) -> 
     The token is also saved to `token_file`, if given. Raises CommandError, RefusedError and OSError.
     """
     sha256 = first_root_digest(checkout.folder)
-    token = Token.generate(file.name, asks_arch=is_strict(checkout.mesh.gitmesh, V0_7))
+    token = Token.generate(file.name, asks_arch=True)
     file = file.put({"enrol": token.key.public_text})
     after = file.check(checkout)
     if token_file is not None:

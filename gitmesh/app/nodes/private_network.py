@@ -9,7 +9,6 @@ from pathlib import Path
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.remote.access import HERE, Route, ssh_settings
 from gitmesh.app.remote.ssh import run_as_root
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read, raise_release_fix
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.wireguard import endpoint_at, free_address, free_network, network_of, port_of
 from gitmesh.core.resolve.grants import is_private_address
@@ -34,12 +33,6 @@ def joins_wireguard(mesh: Mesh, name: str, address: str | None) -> bool:
             f"the mesh uses your own private network (`{other.name}` is {other.address}), so gitmesh does "
             "not set up WireGuard\n"
             f"pass the address of `{name}` in that network with --address"
-        )
-    if not can_read(mesh.gitmesh or FIRST_RELEASE, V0_2):
-        raise CommandError(
-            "the node needs a private address\n"
-            f"pass --address, or upgrade the mesh to `gitmesh: '{V0_2}'` or later to use WireGuard",
-            raise_release_fix(mesh.gitmesh, "this").command,
         )
     return True
 

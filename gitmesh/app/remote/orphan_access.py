@@ -9,10 +9,8 @@ from pathlib import Path
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.names import matching_ids, select_id
 from gitmesh.app.remote import access
-from gitmesh.app.remote.ssh import require_release
 from gitmesh.core.data.orphans import describe_orphan, orphans_of, read_command
 from gitmesh.core.data.receipts import apply_receipts, may_be_replaced_by_restore
-from gitmesh.core.model.format_versions import V0_6
 from gitmesh.core.model.record import Orphan
 
 _REPLACED = ":replaced"
@@ -74,12 +72,9 @@ def _select_replaced(name: str, repo: Path | None, credentials: Path | None) -> 
 
 
 def route_to_orphan(orphan: Orphan, on: str | None, root: Path, repo: Path | None) -> access.Route:
-    """Return the route to the orphan's node. Raises `CommandError` if that node cannot read orphans."""
+    """Return the route to the orphan's node. Raises `CommandError`."""
     is_given = on is not None or root != Path("/")
-    route = access.Route(on or access.HERE) if is_given else access.route_to(orphan.node, repo)
-    if route.host != access.HERE:
-        require_release(route, V0_6, "access to orphans")
-    return route
+    return access.Route(on or access.HERE) if is_given else access.route_to(orphan.node, repo)
 
 
 def wrong_command_error(id_: str, orphan: Orphan) -> UsageError:

@@ -7,14 +7,12 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Sequence
-from contextlib import suppress
 from tempfile import TemporaryFile
 from typing import IO
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.remote.access import HERE, REAL_MESH_COMMAND, Route, missing_ssh_errors
 from gitmesh.assess.hint import new_address_command
-from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.repo.git.shared_login import early_errors, sharing_options, timeout_options, user_timeout
 from gitmesh.text.program_errors import compile_phrases
@@ -209,16 +207,6 @@ def run_remote(route: Route, arguments: Sequence[str], stdin: IO[bytes] | None =
             f"gitmesh or sudo is not installed on {host}", f"gitmesh {command} … --on root@ADDRESS"
         )
     return code
-
-
-def require_release(route: Route, release: str, feature: str) -> None:
-    """Raise `CommandError` if the node reports an older gitmesh than the `release` that has `feature`."""
-    with suppress(SshError):
-        done = run_as_root(route, ["gitmesh", "--version"], options=NO_PROMPTS)
-        installed = re.search(r"^gitmesh ([0-9][\w.]*)", done.stdout.decode(errors="replace"), re.MULTILINE)
-        if installed and not can_read(installed[1], release):
-            problem = f"{route.host} runs gitmesh {installed[1]}, which lacks {feature}"
-            raise CommandError(problem, "gitmesh upgrade")
 
 
 def _command(route: Route, words: Sequence[str], options: Sequence[str], *, sudo: str) -> list[str]:

@@ -41,7 +41,6 @@ from gitmesh.app.remove_node.removal import Removal, move_services
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.data.receipts import pending_restore
 from gitmesh.core.model.backup import Point
-from gitmesh.core.model.format_versions import V0_5, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import LOST_ORPHANS, RestoreRequest
 from gitmesh.core.model.refusal import Code, Refusal
@@ -134,8 +133,7 @@ def _with_node_revoked(removal: Removal) -> Checkout:
     before, node = removal.checkout, removal.node
     after = before.with_files(revoke_node(before, node.name, lost=True).changes)
     after = replace(removal, checkout=after).with_successor()
-    has_begun = node.state == "revoked" and node.successor
-    if has_begun or not can_read(before.resolve()[0].formats, V0_5):
+    if node.state == "revoked" and node.successor:  # the removal has begun
         return after
     file = NodeFile(node.name, after.files[node.at.file]).put({LOST_ORPHANS: before.record.next_orphan})
     return after.with_files({file.path: file.blob})

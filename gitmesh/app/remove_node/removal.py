@@ -21,7 +21,6 @@ from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.assess.hint import lost_node_command, revoke_lost_command
-from gitmesh.core.model.format_versions import V0_4, can_read
 from gitmesh.core.model.ids import assignment_path, module_of
 from gitmesh.core.model.mesh import Assignment, Node
 from gitmesh.core.model.replicas import lead_of
@@ -42,11 +41,8 @@ class Removal(Struct, frozen=True):
     def of(cls, checkout: Checkout, old: str, to: str | None, *, is_lost: bool = False) -> Removal:
         """Return the removal that main has begun, or a new one. Raises `CommandError`."""
         node = require_node(checkout.mesh, old)
-        resolution, refusals = checkout.resolve()
-        if refusals:
+        if checkout.resolve()[1]:
             raise RefusedError("main does not resolve; nothing was changed", "gitmesh check")
-        if not can_read(resolution.formats, V0_4):
-            raise RefusedError(f"removing a node needs the formats of gitmesh {V0_4}", "gitmesh upgrade")
         if node.state == "revoked" and not (node.retired or is_lost):
             raise RefusedError(
                 f"{old} is revoked, so its data cannot be copied, and its removal cannot be cancelled",

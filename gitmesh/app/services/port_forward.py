@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.remote import access
-from gitmesh.app.remote.ssh import gitmesh_words, require_release, run_as_root
+from gitmesh.app.remote.ssh import gitmesh_words, run_as_root
 from gitmesh.app.remote.tunnel import LOOPBACK, hold_tunnel, require_free_port
 from gitmesh.app.services.exec import (
     find_local_database,
@@ -27,7 +27,6 @@ from gitmesh.app.services.exec import (
     unknown_server_error,
 )
 from gitmesh.core.model.declaration import Declaration
-from gitmesh.core.model.format_versions import V0_5
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.programs import run
 from gitmesh.host.node.state import StateStore
@@ -98,7 +97,6 @@ def forward_port(
 
 
 def _ask_node(target: access.Target, request: ForwardRequest) -> ForwardDestination:
-    require_release(target.route, V0_5, "--forward")
     words = gitmesh_words(["exec", *request.options(request.local), "--locate", "--", target.name])
     done = run_as_root(target.route, words)
     try:

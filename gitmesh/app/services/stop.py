@@ -49,7 +49,7 @@ def plan_stop(checkout: Checkout, names: Sequence[str]) -> StopPlan:
 
     resolution, refusals = checkout.with_files(changes).resolve()
     for refusal in refusals:
-        if refusal.code in (Code.SERVICE_STOPPED, Code.RELEASE_NEEDED) and refusal.subject in ids:
+        if refusal.code is Code.SERVICE_STOPPED and refusal.subject in ids:
             raise _stop_error(refusal)
     consumers = (each.consumer for each in resolution.bindings.values() if each.by in ids)
     dependants = sorted({each.id for each in consumers if not each.stopped})

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.catalogue.bundled import module_path, release_files, releases
-from gitmesh.core.model.format_versions import is_strict
 from gitmesh.core.model.mesh import Json, Module
 from gitmesh.core.resolve.grants import HOST_JOB, host_jobs
+from gitmesh.repo.conversions.old_controllers import reads_host_job_grant
 from gitmesh.repo.yaml.document import read
 
 
@@ -24,8 +24,8 @@ def has_bundled_host_jobs(checkout: Checkout, module: Module) -> bool:
 
 
 def gets_host_job_grant(checkout: Checkout, module: Module) -> bool:
-    """Return whether a command that assigns the module adds `host-job`, which older releases refuse."""
-    return is_strict(checkout.mesh.gitmesh) and has_bundled_host_jobs(checkout, module)
+    """Return whether a command that assigns the module adds `host-job`."""
+    return reads_host_job_grant(checkout.mesh, checkout.record) and has_bundled_host_jobs(checkout, module)
 
 
 def _has_own_host_jobs(checkout: Checkout, module: Module) -> bool:
@@ -40,7 +40,7 @@ def _has_own_host_jobs(checkout: Checkout, module: Module) -> bool:
 def gets_own_job_grant(checkout: Checkout, module: Module) -> bool:
     """Like `gets_host_job_grant`, for the operator's own jobs. The command must show `own_job_note`."""
     is_own = _has_own_host_jobs(checkout, module) and not has_bundled_host_jobs(checkout, module)
-    return is_own and is_strict(checkout.mesh.gitmesh)
+    return is_own and reads_host_job_grant(checkout.mesh, checkout.record)
 
 
 def own_job_note(module: Module, id_: str) -> str:

@@ -10,11 +10,10 @@ import click
 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.remote.access import HERE, Target
-from gitmesh.app.remote.ssh import require_release, run_over_ssh
+from gitmesh.app.remote.ssh import run_over_ssh
 from gitmesh.cli import completers
 from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.output.prompts import is_interactive
-from gitmesh.core.model.format_versions import V0_5, V0_6
 
 
 class _StopsAtCommand(click.Command):
@@ -111,10 +110,7 @@ def exec_(
     if kept is not None and (not db or forward is not None):
         raise UsageError("--kept needs --db, and cannot be combined with --forward")
     if kept is not None:
-        server = Target.of(name, on, root, repo, credentials)
-        if server.route.host != HERE:
-            require_release(server.route, V0_6, "--kept")
-        sys.exit(_read_kept(server, root, kept, command))
+        sys.exit(_read_kept(Target.of(name, on, root, repo, credentials), root, kept, command))
     if orphan := find_orphan(name, repo, credentials):
         if not db or forward is not None or orphan.contract not in SQL_CONTRACTS:
             raise wrong_command_error(name, orphan)
@@ -156,7 +152,6 @@ def _run_job(target: Target, root: Path, job: str) -> int:
 
     if target.route.host == HERE:
         return run_job(root, target.name, job, lambda line: click.echo(safe(line.expandtabs())))
-    require_release(target.route, V0_5, "--job")
     return run_over_ssh(target.route, ["exec", f"--job={job}", "--", target.name])
 
 

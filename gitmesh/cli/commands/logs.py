@@ -14,7 +14,7 @@ import click
 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.remote.access import HERE, Target, locate_copies
-from gitmesh.app.remote.ssh import require_release, run_remote
+from gitmesh.app.remote.ssh import run_remote
 from gitmesh.app.services.demo_logs import select_demo_lines
 from gitmesh.app.services.inspect import service_journal_matches
 from gitmesh.app.services.journal import format_entry, plain_command, select_entries
@@ -23,7 +23,6 @@ from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.options import format_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.requests import request_json, request_line
-from gitmesh.core.model.format_versions import V0_5
 from gitmesh.text.safe import safe
 
 _STATUS = re.compile(r"[1-5]([0-9][0-9]|xx)")
@@ -107,19 +106,20 @@ def logs(
             copies = locate_copies(name, on, root, repo, credentials, container=container)
         target, *others = copies.values()
         if (others or target.route.host != HERE) and not target.route.demo:
-            options = [
+            given = (
                 *_valued(container=container or None, since=since or None),
                 "--follow" * follow,
-                *_valued(tail=tail),
-            ]
-            newer = [*_valued(until=until, grep=grep), "--requests" * requests, "--probes" * probes]
-            newer += (f"--status={each}" for each in statuses)
+                *_valued(tail=tail, until=until, grep=grep),
+                "--requests" * requests,
+                "--probes" * probes,
+                *(f"--status={each}" for each in statuses),
+                f"--format={form}",
+            )
+            options = list(filter(None, given))
             if others:
-                _show_copies(
-                    copies, [*filter(None, (*options, *newer)), f"--format={form}"], form, follow=follow
-                )
+                _show_copies(copies, options, form, follow=follow)
                 return
-            sys.exit(_forward(target, [*options, f"--format={form}"], newer))
+            sys.exit(run_remote(target.route, ["logs", *options, "--", target.name]))
         query = build_query(since, until, pattern, tail, follow)
         if requests:
             _show_requests(
@@ -145,14 +145,6 @@ def _selected_statuses(given: Sequence[str], *, errors: bool) -> tuple[str, ...]
 
 def _valued(**values: str | int | None) -> list[str]:
     return [f"--{name}={value}" for name, value in values.items() if value is not None]
-
-
-def _forward(target: Target, options: Sequence[str], newer: Sequence[str]) -> int:
-    """Run the command on the target's node, and return its exit code. 0.5.0 added the options `newer`."""
-    code = run_remote(target.route, ["logs", *filter(None, (*options, *newer)), "--", target.name])
-    if code == UsageError.exit_code and any(newer):
-        require_release(target.route, V0_5, "--requests, --until and --grep")
-    return code
 
 
 def _show_copies(copies: Mapping[str, Target], options: Sequence[str], form: str, *, follow: bool) -> None:

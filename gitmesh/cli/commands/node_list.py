@@ -19,8 +19,7 @@ def list_nodes(repo: Path | None, credentials: Path | None, form: str) -> None:
     """List nodes with their state, disk, memory and load.
 
     DISK is the fullest disk that holds images or service data, and LOAD is the 15-minute average. The figures
-    come from each node's last report, which is normally up to an hour old. They need a mesh in the formats of
-    gitmesh 0.4.0 or later; see `gitmesh upgrade`.
+    come from each node's last report, which is normally up to an hour old.
 
     Exits with 0 even if a node has failed. Run `gitmesh status` for causes and fixes.
     """

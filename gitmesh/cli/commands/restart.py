@@ -9,8 +9,7 @@ from pathlib import Path
 
 import click
 
-from gitmesh.app.remote.access import HERE, Target, locate_copies
-from gitmesh.app.remote.ssh import require_release
+from gitmesh.app.remote.access import Target, locate_copies
 from gitmesh.app.services.fresh_reports import refresh_reports
 from gitmesh.app.services.inspect import restart_service
 from gitmesh.cli.forwarding import forward_if_remote
@@ -18,7 +17,6 @@ from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.options import format_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import command_progress
-from gitmesh.core.model.format_versions import V0_5
 
 
 @click.command(epilog="Example: gitmesh restart gitea")
@@ -60,8 +58,6 @@ def restart(
             _restart_all(copies, list(filter(None, options)), form)
             refresh_reports(name, repo, credentials)
             return
-        if stop_first and target.route.host != HERE:
-            require_release(target.route, V0_5, "--stop-first")
         refresh = partial(refresh_reports, target.name, repo, credentials)
         forward_if_remote(target, "restart", *options, f"--format={form}", on_success=refresh)
         id_, outcome = restart_service(

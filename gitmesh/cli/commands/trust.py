@@ -306,7 +306,7 @@ def recovery(
         _sign_and_print(checkout, edit_recovery_keys(checkout, added, removed), keys, yes, form)
 
 
-@trust.command(epilog="Example: gitmesh trust client 0.2.0 --key root.key")
+@trust.command(epilog="Example: gitmesh trust client 0.8.0 --key root.key")
 @click.argument("release")
 @signing_options
 def client(release: str, keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str) -> None:

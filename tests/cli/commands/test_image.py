@@ -18,9 +18,9 @@ from gitmesh.app.images.updates import running_images, select_images
 from gitmesh.app.start.images import PinImagesStep
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.catalogue.bundled import release_files, stamped, without_newer_keys
-from gitmesh.core.model.format_versions import V0_4
+from gitmesh.catalogue.bundled import release_files, stamped
 from gitmesh.images.update import image_lines
+from gitmesh.repo.conversions.modules import without_omitted_keys
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
 from tests.catalogue.test_vendor import vendor
@@ -152,10 +152,10 @@ def test_only_major_leaves_the_supported_versions(mesh, registry):
     assert selected("update", "notes") == ("2.6.1", ["unsupported"])
 
 
-@pytest.mark.parametrize("release", [V0_4, __version__])
+@pytest.mark.parametrize("release", ["0.4.0", __version__])
 def test_copy_without_its_range_keeps_that_of_its_release(mesh, registry, release):
     main = "modules/gitea/module.yaml"
-    (mesh / main).write_bytes(stamped(without_newer_keys(release_files(release)), release)[main])
+    (mesh / main).write_bytes(without_omitted_keys(stamped(release_files(release), release)[main], b""))
     edit(mesh / main, ["containers", "gitea", "image"], f"docker.io/gitea/gitea:28.4.0@sha256:{'a' * 64}")
     registry.push("gitea/gitea:99.0.0")
     assert selected("update", "gitea", "--major") == ("99.0.0", ["unsupported"])
@@ -202,7 +202,7 @@ def test_start_pins_what_the_registry_offers(mesh, registry, monkeypatch, has_sk
 
 def test_update_changes_data_version(mesh, registry):
     main = "modules/umami/module.yaml"
-    (mesh / main).write_bytes(release_files(V0_4)[main])
+    (mesh / main).write_bytes(release_files("0.4.0")[main])
     registry.push("umami-software/umami:postgresql-v2.91.0")
     run("image", "update", "umami")
     assert "version: '2.91'" in (mesh / main).read_text()

@@ -16,7 +16,7 @@ from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.refusal import Code
 from tests.cli.commands.test_purge import deploy_and_pull, with_notes
 from tests.cli.mesh_setup import gitmesh
-from tests.template import TEMPLATE, fit_modules_to_release
+from tests.template import TEMPLATE
 from tests.world import git
 
 pytestmark = pytest.mark.integration
@@ -145,7 +145,6 @@ def test_editor_settings_do_not_conflict(mesh: Path, committed: bool) -> None:
 
 def test_a_mesh_of_the_first_release_keeps_the_shared_files(mesh: Path) -> None:
     (mesh / "mesh.yaml").write_text((mesh / "mesh.yaml").read_text().replace(__version__, "0.1.0"))
-    fit_modules_to_release(mesh)
     assert "wrote rotations.yaml" in run(mesh, f"rotate {ONE}")
     assert "wrote mesh.yaml" in run(mesh, "choose redis redis@sparta")
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from gitmesh import __version__
-from gitmesh.catalogue.bundled import readable_by
 from gitmesh.catalogue.lint import lint
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
@@ -23,7 +22,7 @@ def template(at_port: bool = False, release: str = __version__) -> dict[str, byt
     files["mesh.yaml"] = files["mesh.yaml"].replace(__version__.encode(), release.encode())
     if at_port:
         files[CADDY] = with_api_at_a_port(files[CADDY].decode()).encode()
-    return readable_by(files, files)
+    return files
 
 
 @pytest.mark.rule("G8")

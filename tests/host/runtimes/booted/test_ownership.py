@@ -8,12 +8,10 @@ import tarfile
 import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.catalogue.bundled import without_newer_keys
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import AssignmentSpec, DirectorySpec, MountSpec
 from gitmesh.host.fill.holes import Values
-from gitmesh.repo.yaml.edit import drop
 from tests.host.runtimes.booted.benches import IMAGE, PodmanBench
 from tests.host.runtimes.booted.full_declaration import box, declaration
 from tests.host.runtimes.booted.image import image_root
@@ -76,7 +74,7 @@ def test_only_new_directories_get_owner_and_mode_from_image(request):
     assert owner_and_mode(srv / "named") == (1000, 1000, 0o700)
 
 
-def test_automatic_ownership_requires_a_supporting_release():
+def test_directory_without_an_owner_declares_only_its_location():
     module = f"""\
 module: app
 requires: {{data: {{host: directory}}}}
@@ -88,7 +86,3 @@ containers: {{app: {{image: 'a/b:1@sha256:{"0" * 64}', mounts: {{/data: data}}}}
     assert refusals == ()
     directory = build_declarations(resolution)["athens"].assignments["app@athens"].directories["data"]
     assert codec.encode(directory).keys() == {"location"}
-    older = without_newer_keys(opened.files) | {"mesh.yaml": drop(opened.files["mesh.yaml"], ["gitmesh"])}
-    _, refusals = opened.with_files(older).resolve()
-    assert {each.code.value for each in refusals} == {"release-needed"}
-    assert [each.subject for each in refusals] == ["app.data", "module caddy"]
