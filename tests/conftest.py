@@ -21,7 +21,8 @@ from hypothesis import settings
 from gitmesh.app.nodes.site import Site
 from gitmesh.assess.expectation import SiteAnswer, SiteProbe
 from gitmesh.core.model import system_folders
-from gitmesh.repo.git import approved_commit, last_record, tree
+from gitmesh.repo.git import approved_commit, tree
+from gitmesh.repo.load import last_record
 from gitmesh.trust.keys import SealingKey, SigningKey
 from gitmesh.vault.generate import generate_secret
 from tests import canary

@@ -15,7 +15,7 @@ from gitmesh.core.model import size_limits
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.network import NETWORK_PATH
 from gitmesh.core.model.record import Record, from_json, to_json
-from gitmesh.core.resolve.old_record import complete_record, is_supplement, supplement_paths
+from gitmesh.repo.conversions.records import complete_record, is_supplement, supplement_paths
 from gitmesh.repo.git.lazy_files import filter_files
 from gitmesh.trust import canonical
 from gitmesh.trust.declaration_bytes import declaration_files, network_blob

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from gitmesh.core.model.record import DataOrigin
-from gitmesh.repo.git.last_record import last_record
+from gitmesh.repo.load.last_record import last_record
 from tests.cli.commands.test_edits_after_rename import deploy, run
 from tests.world import World
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.record import Orphan, Record, from_json
 from gitmesh.deploy.audit import audit
 from gitmesh.deploy.remote_state import Origin
-from gitmesh.repo.git.last_record import last_record
+from gitmesh.repo.load.last_record import last_record
 from gitmesh.trust import canonical
 from gitmesh.trust.document_bytes import from_payload, sign_document
 from gitmesh.trust.documents import Deploy, Report

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.workspace.seen_receipts import with_seen_receipts
 from gitmesh.core.model.condition import Reason
-from gitmesh.repo.git.last_record import last_record
+from gitmesh.repo.load.last_record import last_record
 from tests.cli.commands.test_edits_after_rename import deploy, run
 from tests.deploy.test_directory_move import FIRST, NOTES, SECOND
 from tests.real import require

@@ -20,7 +20,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
 from gitmesh.core.model.record import from_json
 from gitmesh.host.adapters.base import RejectedError
-from gitmesh.repo.git.last_record import last_record
+from gitmesh.repo.load.last_record import last_record
 from gitmesh.repo.yaml.document import read
 from gitmesh.trust.secret import Secret
 from tests.world import DAY, World, git

@@ -27,7 +27,7 @@ from gitmesh.core.model.transfer import LogSelection
 from gitmesh.core.model.wal import LogSpan, LogState, LogStatus
 from gitmesh.core.resolve.checks.transfer_checks import logged_databases, restorable_data
 from gitmesh.core.resolve.data_copies import ADMIN, assignments_by_identity, data_keys
-from gitmesh.repo.git.last_record import records_until
+from gitmesh.repo.load.last_record import records_until
 from gitmesh.text.wording import iso_time
 
 

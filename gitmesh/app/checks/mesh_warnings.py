@@ -76,7 +76,7 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
     found += unused_setting_warnings(checkout, resolution, int(time.time()))
     found += uncovered_name_warnings(resolution.reader)
     found += replica_route_warnings(resolution.reader)
-    found += resource_name_warnings(resolution.reader, resolution.record, resolution.formats)
+    found += resource_name_warnings(resolution.reader, resolution.record)
     found += untracked_warnings(checkout)
     for name in {each.source_module for each in mesh.assignments.values()}:
         module = mesh.modules[name]

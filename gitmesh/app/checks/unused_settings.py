@@ -81,7 +81,7 @@ def _unreachable_limits(resolution: Resolution) -> Iterator[_Finding]:
         limit = connection_limit(binding)
         if limit and 0 < (total := declared_server_limit(mesh, binding)) <= limit:
             consumer, key = binding.consumer, limit_key(binding)
-            usual = min(initial_limit(mesh, binding, resolution.formats), total // 2)
+            usual = min(initial_limit(mesh, binding), total // 2)
             yield (
                 consumer.at.child("values", key),
                 f"{binding.by} accepts only {total} connections in total, so this limit protects nothing",

@@ -204,7 +204,7 @@ def set_connection_limits(draft: AssignmentDraft, id_: str) -> None:
         return
     resolution, _ = after.resolve()
     for (consumer, _), binding in resolution.bindings.items():
-        limit = initial_limit(resolution.mesh, binding, resolution.formats) if consumer == id_ else 0
+        limit = initial_limit(resolution.mesh, binding) if consumer == id_ else 0
         if limit and limit_key(binding) not in added.values:
             share = hosted_share(resolution.mesh, resolution.bindings, binding)
             draft.put(["values", limit_key(binding)], share or limit)

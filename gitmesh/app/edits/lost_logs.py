@@ -26,7 +26,7 @@ from gitmesh.core.resolve.backups import why_no_log
 from gitmesh.core.resolve.checks.transfer_checks import logged_databases
 from gitmesh.host.backup.restic import Repository
 from gitmesh.host.backup.wal.store import list_logs
-from gitmesh.repo.git.last_record import records_until
+from gitmesh.repo.load.last_record import records_until
 from gitmesh.text.safe import safe
 
 

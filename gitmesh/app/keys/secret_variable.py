@@ -61,7 +61,7 @@ def set_secret_variable(
         if parsed is None or key.endswith("_FILE") or isinstance(refused, MarkedSecretError):
             raise
         text = entered[0].reveal().decode(errors="replace") if entered else ""
-        if not fits_multiline_variable(checkout.resolve()[0], parsed.name, text):
+        if not fits_multiline_variable(parsed.name, text):
             as_file = f"if the application can read the secret from a file, set {key}_FILE instead"
             raise RefusedError(f"{refused.message}\n{as_file}") from None
     return supply({"secret": name, **MANY_LINES})

@@ -121,7 +121,7 @@ class _CurrentVariables(Struct, frozen=True):
     def key_of(self, name: str, value: str) -> str:
         """Return the variable's setting: `NAME_FILE` if only a file can pass the value, or already does."""
         as_file = f"env.{name.removesuffix(_FILE)}{_FILE}"
-        fits = fits_multiline_variable(self.resolution, name, value) and (
+        fits = fits_multiline_variable(name, value) and (
             self.is_secret(f"env.{name}") or not self.is_secret(as_file)
         )
         return as_file if has_line_break_or_control(value) and not fits else f"env.{name}"

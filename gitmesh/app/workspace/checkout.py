@@ -18,10 +18,10 @@ from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
 from gitmesh.repo.git.approved_commit import FetchOutcome, approved_commit, fetch_deployed
-from gitmesh.repo.git.last_record import last_record
 from gitmesh.repo.git.run import query_git
 from gitmesh.repo.git.tree import open_staged, open_tree, open_working_tree, unmerged_files
 from gitmesh.repo.load.commit import load_or_refuse
+from gitmesh.repo.load.last_record import last_record
 from gitmesh.repo.yaml.cache import Cache
 from gitmesh.repo.yaml.git_artifacts import unmerged_refusal
 from gitmesh.text.safe import safe

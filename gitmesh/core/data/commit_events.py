@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from gitmesh.core.data.dataset import Active, Dataset, DatasetKind, Locate, MarkFresh, MarkMoved
 from gitmesh.core.data.orphans import ReclaimedOrphan, is_trusted
 from gitmesh.core.data.record_format import (
-    in_first_format,
     provider_location,
     read_directory,
     read_resource,
@@ -44,8 +43,6 @@ class RecordUpdate(Struct, frozen=True, dict=True):
     """Applies one commit to the recorded assignments."""
 
     mesh: Mesh
-    tracks_data: bool
-    """Whether the formats are 0.2.0 or later, which record generations and moves between providers."""
     successors: Collection[str]
     """The assignments that take over the identity of a removed assignment."""
     new_ids: Collection[str]
@@ -73,8 +70,6 @@ class RecordUpdate(Struct, frozen=True, dict=True):
             datasets[name] = advance(dataset, MarkFresh()) if name in fresh else dataset
         entry = replace(wanted, moved=assignment.moved, fresh=fresh, begun=before.begun)
         entry = write_datasets(entry, datasets)
-        if not self.tracks_data:
-            return in_first_format(entry)
         entry = replace(
             _with_key_generations(before, entry),
             awaited={name: each.where for name, each in assignment.awaited.items()},
@@ -91,11 +86,9 @@ class RecordUpdate(Struct, frozen=True, dict=True):
         Nearly all assignments of a large mesh are. Later stages add the fields that this ignores.
         """
         has_events = self.new_ids or assignment.fresh or assignment.moved is not False or assignment.from_
-        return (
-            self.tracks_data
-            and not (has_events or self.successors or self._unused[assignment.module])
-            and replace(before, versions={}, upgrades={}, folders={}) in (wanted, EMPTY.of(assignment.id))
-        )
+        return not (has_events or self.successors or self._unused[assignment.module]) and replace(
+            before, versions={}, upgrades={}, folders={}
+        ) in (wanted, EMPTY.of(assignment.id))
 
     def _fresh_requirements(
         self, assignment: Assignment, before: AssignmentRecord, wanted: AssignmentRecord
@@ -105,7 +98,7 @@ class RecordUpdate(Struct, frozen=True, dict=True):
         An existing assignment must name a key explicitly. Its `fresh: true` may date from a 0.1.0 record,
         which did not track it, and would otherwise replace the key of existing data.
         """
-        if not (assignment.fresh and self.tracks_data):
+        if not assignment.fresh:
             return ()
         covers_keys = not before.as_ or assignment.fresh is not True
         keys = (name for name in wanted.secrets if covers_keys or name in before.fresh)
@@ -159,11 +152,8 @@ def with_stamps(
 ) -> Record:
     """Return `after` with a stamp for each database that gets a new provider, which may have an older copy.
 
-    Every move ends with an orphan, so the next orphan number is a unique stamp. Reverted moves and 0.1.0
-    records have no stamps.
+    Every move ends with an orphan, so the next orphan number is a unique stamp. Reverted moves have none.
     """
-    if after.formats is None:
-        return after
     assignments = dict(after.assignments)
     orphaned = {(each.assignment, each.requirement) for each in reclaimed.values()}
     for id_, entry in after.assignments.items():

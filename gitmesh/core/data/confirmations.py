@@ -46,7 +46,10 @@ def former_lead_facts(record: Record) -> dict[str, str]:
 
 
 def unconfirmed_moves(record: Record) -> list[str]:
-    """Return the IDs of the requirements whose move a node can confirm. 0.1.0 has no confirmations."""
+    """Return the IDs of the requirements whose move a node can confirm.
+
+    The nodes of a record without `formats` confirm nothing.
+    """
     return [
         f"{id_}.{name}"
         for id_, entry in record.assignments.items()

@@ -20,7 +20,6 @@ from gitmesh.core.model.declaration import (
     StampSpec,
     sole_secret,
 )
-from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.mesh import SourceDatabase
 
 HALF = "gitmesh_being_brought_over"
@@ -38,7 +37,8 @@ STAMPS = "var/lib/gitmesh/stamps"
 """The folder on the consumer's node for stamps that the provider cannot store."""
 _PLAIN = re.compile(r"[A-Za-z0-9_./-]*", re.ASCII)
 """Text that needs no shell quoting."""
-_PG_DUMP = "pg_dump --username={login} --create --no-tablespaces{quoting} {name}"
+_PG_DUMP = "pg_dump --username={login} --create --no-tablespaces --quote-all-identifiers {name}"
+"""The target server may reserve more words than the source, such as `system_user` from PostgreSQL 16."""
 
 
 class _Programs(Struct, frozen=True):
@@ -57,7 +57,7 @@ _PROGRAMS = {
         stamp="psql --username={login} -d postgres -qc 'ALTER DATABASE {name} SET gitmesh.stamp = {stamp}'",
     ),
     "mariadb": _Programs(
-        dump=f"sh -c 'MYSQL_PWD={{password}} mariadb-dump --user={{login}} {{locking}} {_MARIADB_CONTENT} "
+        dump=f"sh -c 'MYSQL_PWD={{password}} mariadb-dump --user={{login}} {WHOLE_MARIADB} "
         "--databases {name}'",
         # An import stops the writers first, so it needs no table locks. Those would fail on a view whose
         # definer no longer exists, which the restore repairs.
@@ -106,7 +106,6 @@ def copy_commands(
     *,
     origins: Mapping[str, str],
     stamps: Mapping[str, StampSpec] | None = None,
-    formats: str = V0_3,
 ) -> dict[str, str]:
     """Return the command that copies each requirement's data from its provider in `origins`.
 
@@ -121,7 +120,7 @@ def copy_commands(
                 source, target = (
                     specs[each].provides[contract].name_of(consumer.as_) for each in (origin, provider)
                 )
-                dump = _in_container(old, _PROGRAMS[old.adapter].dump, name=source, **_dump_options(formats))
+                dump = _in_container(old, _PROGRAMS[old.adapter].dump, name=source)
                 load = f"gitmesh restore {consumer.to} -" + f" --database={source}" * (source != target)
                 found[name] = f'{dump} | ssh root@{new.node} "{load}"{then}'
     return found
@@ -140,7 +139,7 @@ def stamp_of(mesh: str, specs: Mapping[str, AssignmentSpec], to: str, stamp: str
 
 
 def import_command(
-    mesh: str, specs: Mapping[str, AssignmentSpec], to: str, source: SourceDatabase, formats: str = V0_3
+    mesh: str, specs: Mapping[str, AssignmentSpec], to: str, source: SourceDatabase
 ) -> str | None:
     """Return a command that stops the writers of `source`, copies it and then stops its server.
 
@@ -151,7 +150,7 @@ def import_command(
             password = rf"\${source.password_in}" if source.password_in else ""
             password = rf"\$(cat {password})" if password.endswith("_FILE") else password
             dump = _PROGRAMS[new.adapter].outside.format(
-                login=source.user, password=password, name=source.database, **_dump_options(formats)
+                login=source.user, password=password, name=source.database
             )
             load = f'ssh root@{new.node} "gitmesh restore {to} - --database={source.database}"'
             steps = (
@@ -161,14 +160,6 @@ def import_command(
             )
             return " && ".join(filter(None, steps))
     return None
-
-
-def _dump_options(formats: str) -> dict[str, str]:
-    """The commands are published, so an audit must be able to reproduce those of earlier formats."""
-    if not can_read(formats, V0_3):
-        return {"quoting": "", "locking": "--single-transaction"}
-    # The target server may reserve more words than the source, such as `system_user` from PostgreSQL 16.
-    return {"quoting": " --quote-all-identifiers", "locking": "--lock-tables"}
 
 
 def _in_container(server: DatabaseServer, program: str, **words: str) -> str:

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from gitmesh.core.data.orphans import is_trusted
 from gitmesh.core.model.alerts import sends_alerts
-from gitmesh.core.model.format_versions import V0_6, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.record import AssignmentRecord, Record
@@ -21,7 +20,7 @@ def possible_copies(record: Record, id_: str) -> tuple[str, ...]:
     return (*copies(record, id_), *record.of(id_).former_replicas)
 
 
-def with_former_copies(mesh: Mesh, stored: Record, record: Record, formats: str) -> Record:
+def with_former_copies(mesh: Mesh, stored: Record, record: Record) -> Record:
     """Return `record` with the copies that must confirm a change. `stored` has the last deploy's IDs."""
     old_ids = {entry.as_: id_ for id_, entry in stored.assignments.items()}
     entries = dict(record.assignments)
@@ -30,7 +29,7 @@ def with_former_copies(mesh: Mesh, stored: Record, record: Record, formats: str)
         before = stored.of(old_id)
         had_copies = before.replicas or before.former_replicas or before.former_leads
         keeps_a_copy = before.replicas or old_id in replica_ids(lead)
-        is_new_lead = keeps_a_copy and old_id != id_ and can_read(formats, V0_6)
+        is_new_lead = keeps_a_copy and old_id != id_
         if first_lead := before.first_lead or (old_id if is_new_lead else ""):
             entries[id_] = replace(entry, first_lead=first_lead)
         if not (old_id and (lead.replicas or lead.lead_only or had_copies)):
@@ -39,7 +38,7 @@ def with_former_copies(mesh: Mesh, stored: Record, record: Record, formats: str)
         nodes = {lead.node, *lead.replicas}
         is_fenced = any(each.spec.writer == old_id for each in record.transfers_of(entry.as_))
         # Alerts must be able to leave a dead node, and two senders at once only repeat a message.
-        may_overlap = can_read(formats, V0_6) and sends_alerts(mesh.modules[lead.module])
+        may_overlap = sends_alerts(mesh.modules[lead.module])
         with_jobs = () if may_overlap else before.former_leads or (old_id,) * (not is_fenced)
         entries[id_] = replace(
             entries[id_],

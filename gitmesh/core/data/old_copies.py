@@ -1,4 +1,4 @@
-"""Keep an old copy that is in the way of a directory which starts empty after a loss (format 0.7.0).
+"""Keep an old copy that is in the way of a directory which starts empty after a loss.
 
 As in a move, the node sets the copy aside, and reports which of the `replaced_paths` it has used.
 """
@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from gitmesh.core.data.orphans import is_trusted, with_new_orphans
 from gitmesh.core.data.record_format import orphan_at
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_7, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import AssignmentRecord, DataOrigin, Record
@@ -20,8 +19,6 @@ from gitmesh.core.model.transfer import replaced_paths
 
 def with_replacements(mesh: Mesh, before: Record, after: Record) -> Record:
     """Return `after` with `replacing` set for each directory that `fresh` restarts away from a lost node."""
-    if not can_read(after.formats or FIRST_RELEASE, V0_7):
-        return after
     changed = {}
     for id_, entry in after.assignments.items():
         earlier = before.of(id_)

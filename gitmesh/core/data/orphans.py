@@ -20,11 +20,6 @@ from gitmesh.core.data.record_format import (
     read_orphan,
 )
 from gitmesh.core.data.transitions import advance
-from gitmesh.core.model.format_versions import (
-    V0_2,
-    can_read,
-    formats_of,
-)
 from gitmesh.core.model.hosted import is_hosted_by
 from gitmesh.core.model.identity import dns_label
 from gitmesh.core.model.ids import node_of, orphan_order
@@ -131,8 +126,8 @@ def with_new_orphans(record: Record, copies: Iterable[Orphan]) -> Record:
 
 def _is_traceable(mesh: Mesh, record: Record, orphan: Orphan) -> bool:
     """Return whether a node would confirm the orphan's deletion, so that silence means it still exists."""
-    if not (is_trusted(mesh, orphan.node) and can_read(formats_of(mesh.gitmesh, record), V0_2)):
-        return False
+    if not is_trusted(mesh, orphan.node) or record.formats is None:
+        return False  # the nodes of a record without `formats` confirmed no purge
     if orphan.kind == "directory" or orphan.where in mesh.assignments:
         return True
     # A resource of an unassigned provider exists for as long as the provider's own data does.
@@ -172,7 +167,7 @@ def _with_expected(record: Record, reclaimed: Iterable[ReclaimedOrphan]) -> Reco
     Only the node knows whether the purge ran. It uses the data if it exists, and waits otherwise.
     """
     assignments = dict(record.assignments)
-    for each in reclaimed if record.formats is not None else ():
+    for each in reclaimed:
         entry, name = assignments[each.assignment], each.requirement
         if name not in (*entry.moving, *entry.data_at, *entry.leaving, *entry.fresh):
             assignments[each.assignment] = replace(entry, had={**entry.had, name: entry.begun.get(name, 0)})
@@ -182,9 +177,9 @@ def _with_expected(record: Record, reclaimed: Iterable[ReclaimedOrphan]) -> Reco
 def with_purged(mesh: Mesh, before: Record, after: Record) -> Record:
     """Return `after` with recently purged logins, so that a restored backup cannot enable them again.
 
-    An entry is dropped when its name is used again or its provider's data is gone. 0.1.0 records have none.
+    An entry is dropped when its name is used again or its provider's data is gone.
     """
-    if not (before.purged or before.purging) or after.formats is None:
+    if not (before.purged or before.purging):
         return after
     found = {provider: list(each) for provider, each in before.purged.items()}
     for _, each in sorted(before.purging.items(), key=lambda item: orphan_order(item[0])):

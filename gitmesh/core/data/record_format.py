@@ -1,4 +1,4 @@
-"""Convert between datasets and the record, whose released formats spread a dataset over parallel maps.
+"""Convert between datasets and the record, whose format spreads a dataset over parallel maps.
 
 | Dataset | Directory | Resource |
 |---|---|---|
@@ -85,21 +85,6 @@ def write_datasets(entry: AssignmentRecord, datasets: Mapping[str, Dataset]) -> 
             sorted(name for name, each in datasets.items() if isinstance(each.state, Transferring))
         ),
         had={name: each.expected for name, each in datasets.items() if each.expected is not None},
-    )
-
-
-def in_first_format(entry: AssignmentRecord) -> AssignmentRecord:
-    """Return `entry` reduced to what a 0.1.0 record can store."""
-    return AssignmentRecord(
-        as_=entry.as_,
-        ports=entry.ports,
-        providers=entry.providers,
-        leaving=entry.leaving,
-        places=entry.places,
-        resources=entry.resources,
-        moving=entry.moving,
-        moved=bool(entry.moved),
-        was=entry.was,
     )
 
 

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from gitmesh.core.model.backup import RemovedState, backup_purge_id
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import Record
 
 
 def next_removed_backups(mesh: Mesh, before: Record, after: Record) -> dict[str, RemovedState]:
     """Return the state of each identity that has backups but no assignment."""
-    if not can_read(after.formats or FIRST_RELEASE, V0_4):
-        return {}
     assigned = {each.as_ for each in after.assignments.values()}
     states: dict[str, RemovedState] = {}
     for identity in sorted(before.backups.keys() - assigned):

@@ -60,7 +60,7 @@ def follow_moves(record: Record, names: Mapping[str, str], swaps: Collection[str
             entry = _without_directories(id_, entry)
         elif node_of(name) != node_of(id_):
             left = leave_node(id_, entry)
-            # With 0.1.0 formats even a local move needs `moved`, so its source still has the data.
+            # In a record without `formats`, even a local move awaits `moved`, so its source has the data.
             entry = (
                 left
                 if record.formats

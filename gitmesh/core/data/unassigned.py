@@ -25,11 +25,6 @@ from gitmesh.core.data.record_format import (
 from gitmesh.core.data.renames import leave_node
 from gitmesh.core.data.requirements import has_content
 from gitmesh.core.data.transitions import state_of
-from gitmesh.core.model.format_versions import (
-    FIRST_RELEASE,
-    V0_2,
-    can_read,
-)
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Assignment, Mesh
@@ -38,8 +33,6 @@ from gitmesh.core.model.record import AssignmentRecord, DataOrigin, Orphan, Reco
 
 def with_unassigned(before: Record, after: Record) -> Record:
     """Return `after` with an entry for each unassigned application that still has orphans."""
-    if not can_read(after.formats or FIRST_RELEASE, V0_2):
-        return after
     left = {
         entry.as_: _unassigned_entry(id_, entry)
         for id_, entry in before.assignments.items()

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 
 from gitmesh.core.definition.checker import ModuleChecker, suggest
-from gitmesh.core.definition.retired_forms import RETIRED_PREFIXES, retired_fix
 from gitmesh.core.model.mesh import (
     ConditionalPart,
     Container,
@@ -183,20 +182,13 @@ def _check_ref(checker: ModuleChecker, usage: ModuleText, ref: Ref) -> None:
 
 
 def _refuse_unknown_requirement(checker: ModuleChecker, usage: ModuleText, ref: Ref) -> None:
-    cause = checker.missing_requirement_cause(ref.requirement)
-    if ref.requirement in RETIRED_PREFIXES:
-        message = f"the syntax `${{{ref.requirement}:…}}` is no longer supported"
-        fix = retired_fix(str(ref), checker.module.requires)
-        root = "" if fix.edits else cause  # merging would drop the edits of the other references
-        checker.refuse(Code.RETIRED_FORM, str(ref), message, usage.where, fix, root=root)
-        return
     checker.refuse(
         Code.REFERENCE_UNKNOWN,
         str(ref),
         f"the module has no requirement `{ref.requirement}`",
         usage.where,
         suggest(ref.requirement, checker.module.requires, "requirement", ("${", ":")),
-        root=cause,
+        root=checker.missing_requirement_cause(ref.requirement),
     )
 
 

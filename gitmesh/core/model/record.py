@@ -51,7 +51,7 @@ class ProviderReturn(Struct, frozen=True):
 class Resource(Struct, frozen=True):
     """A resource, such as a database, that a provider created for the identity `as_`.
 
-    The names are empty if they equal the identity, and before format 0.6.0 (`core.resolve.resource_names`).
+    The names are empty if they equal the identity (`core.resolve.resource_names`).
     """
 
     contract: str
@@ -60,7 +60,7 @@ class Resource(Struct, frozen=True):
     former_name: str = ""
     """The name at the previous provider."""
     served: str = ""
-    """The name that the consumer receives, if it was deployed with a different one before format 0.6.0."""
+    """The name that the consumer receives, if an earlier release created the resource under another one."""
 
 
 class FixedSecret(Struct, frozen=True):
@@ -232,20 +232,22 @@ class Record(Struct, frozen=True):
     - `holders`: the assignment that holds each seat.
     - `dropped`: nodes whose `allow-drop` has been used (G3).
     - `gitmesh`, `formats`: the release that mesh.yaml named, and the release whose formats the deploy uses;
-      None before 0.2.0 (`core.model.format_versions`).
+      both are absent from a 0.1.0 record.
     - `unassigned`: by identity, the state needed to reassign a service (`core.data.unassigned`).
     - `renamed`: the keys of renamed nodes (`core.resolve.node_renames`).
     - `purged`: recently purged resources by provider identity, oldest first.
     - `transfers`, `next_transfer`: the open transfers by ID, and the number of the next one.
     - `restored`: by identity, the last restore request that was consumed.
     - `backups`: by identity, the node key of each backup generation (`core.resolve.backups`).
-    - `architectures`: by node key in `backups`, its machine's CPU architecture, if known. Since 0.7.0.
+    - `architectures`: by node key in `backups`, its machine's CPU architecture, if known.
     - `removed_backups`: the state of those identities that have no assignment (`core.data.removed_backups`).
     - `final_points`: by identity, the orphans that await a restore point (`core.resolve.final_points`).
     - `tags`: by `MODULE@DIGEST`, the tag of each image with versioned data (`core.resolve.upgrade_digests`).
     - `overview_free_text`: the setting of mesh.yaml. It changes no declaration, but must be deployed.
     - `copy_ports`: by node and number, the `IDENTITY.REQUIREMENT` of each port that a copy of a replicated
       service ever had (`core.resolve.ports`).
+    - `lacks_served_names`: its release did not record `Resource.served` (`repo.conversions.records`). Never
+      stored.
     """
 
     assignments: Mapping[str, AssignmentRecord] = field(default_factory=dict)
@@ -269,6 +271,7 @@ class Record(Struct, frozen=True):
     final_points: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     copy_ports: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     architectures: Mapping[str, str] = field(default_factory=dict)
+    lacks_served_names: bool = False
 
     def transfers_of(self, identity: str) -> list[RecordedTransfer]:
         """Return an application's open transfer, if any, followed by its reversal."""

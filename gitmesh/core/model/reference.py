@@ -10,7 +10,6 @@ from gitmesh.core.model.ids import NAME
 
 _FORM = re.compile(r"\$(?:\$\{|\{([^{}]*)\})")
 _REFERENCE = re.compile(rf"({NAME}):({NAME})(?::({NAME}))?", re.ASCII)
-_RETIRED = ("bound", "port", "machine", "secret", "seat", "setting", "settings", "fact")
 
 
 class Ref(Struct, frozen=True):
@@ -30,12 +29,7 @@ Text = tuple[str | Ref, ...]
 
 
 class ReferenceSyntaxError(Exception):
-    """A `${` starts an invalid (A4) or retired (A16) reference."""
-
-    def __init__(self, found: str, retired: bool) -> None:
-        super().__init__(found)
-        self.found = found
-        self.retired = retired
+    """A `${` starts an invalid reference (A4)."""
 
 
 def parse(text: str) -> Text:
@@ -48,7 +42,7 @@ def parse(text: str) -> Text:
         match = _FORM.match(text, start)
         if match is None:
             if text.startswith("${", start):
-                raise ReferenceSyntaxError(text[start : start + 40].split("\n")[0], retired=False)
+                raise ReferenceSyntaxError(text[start : start + 40].split("\n")[0])
             literal += "$"
             position = start + 1
             continue
@@ -67,7 +61,7 @@ def _parse_reference(inside: str) -> Ref:
     match = _REFERENCE.fullmatch(inside)
     head = inside.partition(":")[0]
     if match is None or (match.group(3) and head != "consumer"):
-        raise ReferenceSyntaxError(f"${{{inside}}}", retired=head in _RETIRED)
+        raise ReferenceSyntaxError(f"${{{inside}}}")
     return Ref(match.group(1), match.group(2), match.group(3))
 
 

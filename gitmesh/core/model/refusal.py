@@ -35,7 +35,6 @@ class Code(StrEnum):
     REFERENCE_FORM = "reference-form"
     REFERENCE_UNKNOWN = "reference-unknown"
     REFERENCE_OPTIONAL = "reference-optional"
-    RETIRED_FORM = "retired-form"
     SECRET_EXPOSED = "secret-exposed"  # noqa: S105 - not a secret
     HOST_PATH_EXPOSED = "host-path-exposed"
     SECRET_RESERVED = "secret-reserved"  # noqa: S105 - not a secret

@@ -6,11 +6,15 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_keys import KEY_RELEASES, KeyScope
 from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.mesh import Assignment, Contract, Json, Mesh, Module, ProviderKind, Requirement
 
-OPTIONS = frozenset(KEY_RELEASES[KeyScope.ROUTE])
+OPTIONS = frozenset(
+    (
+        *("aliases", "redirects", "path", "strip-path", "paths", "certificate", "sticky"),
+        *("sign-in", "groups", "public-paths", "private-paths", "allow"),
+    )
+)
 PODMAN_POOL = "10.89.0.0/16"
 """The addresses from which the edge sees the containers of its own node connect."""
 FORWARD_AUTH = "forward-auth"

@@ -147,7 +147,7 @@ def _limit_differences(sides: ServiceSides, new: Resolution) -> Iterator[Differe
         if was != now:
             values = (str(was or _UNLIMITED) if earlier else None, str(now or _UNLIMITED))
             yield Difference(Scope.SERVICE, sides.id, key, *values, is_text=False)
-        elif sides.old is None and (usual := initial_limit(new.mesh, binding, new.formats)):
+        elif sides.old is None and (usual := initial_limit(new.mesh, binding)):
             advice = f"{_UNLIMITED} (to limit it: gitmesh set {sides.id} {key}={usual})"
             yield Difference(Scope.SERVICE, sides.id, key, None, advice, is_text=False)
 

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from gitmesh.core.model.backup import CREDENTIAL, PASSWORD_PREFIX, borrowed_password_id
 from gitmesh.core.model.database_images import POSTGRESQL, database_or_mirror
 from gitmesh.core.model.declaration import MESH_MODULE
-from gitmesh.core.model.format_versions import V0_7, can_read
 from gitmesh.core.model.hosted import is_hosted
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Mesh, Provision
@@ -86,7 +85,7 @@ def saves_before_release(mesh: Mesh, record: Record, id_: str) -> bool:
     return is_application(mesh, id_) and any(exclusions(mesh, id_, name) is not None for name in data)
 
 
-def with_generations(mesh: Mesh, before: Record, record: Record, formats: str) -> Record:
+def with_generations(mesh: Mesh, before: Record, record: Record) -> Record:
     """Return `record` with the node key and architecture of each generation, which outlive its assignment."""
     generations = dict(before.backups)
     for id_, entry in record.assignments.items() if mesh.backup else ():
@@ -94,7 +93,7 @@ def with_generations(mesh: Mesh, before: Record, record: Record, formats: str) -
         has_data = entry.places or any(dumped_requirements(mesh, record, id_))
         if has_data and is_application(mesh, id_) and node.keys and known[-1:] != (node.keys.sign,):
             generations[entry.as_] = (*known, node.keys.sign)
-    known_machines = key_architectures(mesh, before) if can_read(formats, V0_7) else {}
+    known_machines = key_architectures(mesh, before)
     writers = {key for keys in generations.values() for key in keys}
     architectures = {key: arch for key, arch in sorted(known_machines.items()) if key in writers}
     return replace(record, backups=generations, architectures=architectures)

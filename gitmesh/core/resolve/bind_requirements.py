@@ -79,9 +79,9 @@ def bind_requirements(mesh: Mesh, last: LastDeploy, earlier: Mesh | None) -> tup
     replicated = replica_demand(mesh, demand)
     # Local bindings contain the port numbers.
     ports = _allocate_ports(mesh, last, demand, replicated, earlier)
-    local, local_refusals = _bind_locally(mesh, demand, ports.numbers, last.formats)
+    local, local_refusals = _bind_locally(mesh, demand, ports.numbers)
     # A replica has the lead's settings, so the lead's refusals cover it.
-    on_replicas, _ = _bind_locally(mesh, replicated, ports.numbers, last.formats)
+    on_replicas, _ = _bind_locally(mesh, replicated, ports.numbers)
     return mesh, BoundRequirements(
         holders=holders,
         demand=demand,
@@ -134,7 +134,7 @@ def used_requirements(mesh: Mesh, assignment: Assignment) -> tuple[Requirement, 
 def _allocate_ports(
     mesh: Mesh, last: LastDeploy, demand: Demand, replicated: Demand, earlier: Mesh | None
 ) -> AllocatedPorts:
-    moved = {new: last.on_todays_nodes.of(old) for old, new in last.port_moves.items()}
+    moved = {new: last.on_todays_nodes.of(old) for old, new in last.new_ids.items()}
     requests = _port_requests(mesh, demand, moved) + _port_requests(mesh, replicated, {})
     requests = with_recorded_ports(last.on_todays_nodes, requests)
     numbers, refusals = allocate_ports(mesh, last.renamed, requests, earlier)
@@ -159,7 +159,7 @@ def _port_requests(mesh: Mesh, demand: Demand, moved: Mapping[str, AssignmentRec
 
 
 def _bind_locally(
-    mesh: Mesh, demand: Demand, ports: Mapping[tuple[str, str], int], formats: str
+    mesh: Mesh, demand: Demand, ports: Mapping[tuple[str, str], int]
 ) -> tuple[dict[tuple[str, str], Binding], list[Refusal]]:
     """Bind all host, mesh and operator requirements."""
     bindings: dict[tuple[str, str], Binding] = {}
@@ -174,7 +174,7 @@ def _bind_locally(
                 refusals.append(binding)
             elif binding is not None and requirement.contract == "directory":
                 recorded = demand.known.of(each.id).places.get(requirement.name)
-                bindings[key] = keep_recorded_spelling(binding, recorded, formats)
+                bindings[key] = keep_recorded_spelling(binding, recorded)
             elif binding is not None:
                 bindings[key] = binding
     return bindings, refusals

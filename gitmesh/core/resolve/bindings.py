@@ -14,7 +14,6 @@ from gitmesh.core.contract.values import check_value, narrow
 from gitmesh.core.definition.checker import place_fix, value_fix
 from gitmesh.core.model.container_settings import value_layers
 from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE
-from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.identity import dns_label, identity_of, logins
 from gitmesh.core.model.mesh import (
     Assignment,
@@ -184,17 +183,13 @@ def default_place(node: Node, module: str, requirement: Requirement) -> str:
     return f"{node.root.rstrip('/')}/{module}/{requirement.was or requirement.name}"
 
 
-def keep_recorded_spelling(directory: Binding, recorded: str | None, formats: str) -> Binding:
+def keep_recorded_spelling(directory: Binding, recorded: str | None) -> Binding:
     """Return the binding with its path spelled as `recorded` if only a trailing slash differs.
 
-    The node identifies the directory by that spelling. From 0.2.0, new paths lose their trailing slash.
+    The node identifies the directory by that spelling. New paths lose their trailing slash.
     """
-    location = str(directory.fields["location"])
-    bare = location.rstrip("/")
-    if recorded is not None and recorded.rstrip("/") == bare:
-        location = recorded
-    elif can_read(formats, V0_2):
-        location = bare
+    bare = str(directory.fields["location"]).rstrip("/")
+    location = recorded if recorded is not None and recorded.rstrip("/") == bare else bare
     return (
         directory
         if location == directory.fields["location"]

@@ -12,7 +12,6 @@ from msgspec import Struct, field
 from msgspec.structs import force_setattr
 
 from gitmesh.core.definition.checker import suggest
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_6, can_read
 from gitmesh.core.model.hosted import NOT_BACKED_UP, is_hosted_by
 from gitmesh.core.model.ids import assignment_path, node_of
 from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
@@ -256,11 +255,9 @@ def _choose_by_shared_rule(
 def _local_providers(mesh: Mesh, requirement: Requirement, own: list[str], recorded: str | None) -> list[str]:
     """Return those providers on the consumer's node that count as local.
 
-    From 0.6.0 a hosted server does not, because its data is elsewhere. It still counts where leaving it out
-    could replace the recorded provider.
+    A hosted server does not, because its data is elsewhere. It still counts where leaving it out could
+    replace the recorded provider.
     """
-    if not can_read(mesh.gitmesh or FIRST_RELEASE, V0_6):
-        return own
     local = [each for each in own if not is_hosted_by(mesh, each, requirement.contract)]
     return local if recorded is None or recorded in local or not (local or recorded in own) else own
 

@@ -12,8 +12,6 @@ from gitmesh.core.model.connection_limit import (
     default_limit,
     limit_settings,
 )
-from gitmesh.core.model.format_keys import KeyScope
-from gitmesh.core.model.format_versions import V0_5, can_read
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.refusal import Code, Fix, Refusal
@@ -33,9 +31,9 @@ def connection_limit(binding: Binding) -> int:
     return value if isinstance(value, int) else 0
 
 
-def initial_limit(mesh: Mesh, binding: Binding, formats: str) -> int:
-    """Return the limit for a new consumer, or 0 if its provider or the `formats` support none."""
-    if not (limit_settings(binding.contract) and can_read(formats, V0_5) and _is_enforced(mesh, binding)):
+def initial_limit(mesh: Mesh, binding: Binding) -> int:
+    """Return the limit for a new consumer, or 0 if its provider supports none."""
+    if not (limit_settings(binding.contract) and _is_enforced(mesh, binding)):
         return 0
     return default_limit(declared_server_limit(mesh, binding))
 
@@ -56,7 +54,7 @@ def _is_enforced(mesh: Mesh, binding: Binding) -> bool:
 
 
 def check_connection_limits(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse a limit that is mistyped, or that its provider or the nodes would not enforce."""
+    """Refuse a limit that is mistyped, or that its provider would not enforce."""
     for binding in draft.bindings.values():
         consumer = binding.consumer
         if not limit_settings(binding.contract) or (key := limit_key(binding)) not in consumer.values:
@@ -68,8 +66,3 @@ def check_connection_limits(draft: ResolutionDraft) -> Iterator[Refusal]:
             fix = Fix("remove the value", f"gitmesh set {consumer.id} {key} --unset")
             message = f"{binding.by} cannot limit connections; only the adapters `postgres` and `mariadb` can"
             yield Refusal(Code.KEY_UNKNOWN, subject, message, at, answers=(fix,))
-        else:
-            use = "the service has a connection limit"
-            yield from draft.key_gate.check(
-                KeyScope.ASSIGNMENT, "values.database.connections", subject, use, at
-            )

@@ -6,12 +6,10 @@ from collections.abc import Iterator
 
 from gitmesh.core.definition.checker import suggest
 from gitmesh.core.model.address_range import address_range_problem
-from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.isolation import (
     ANY_OUTBOUND,
     NO_OUTBOUND,
     Destination,
-    Isolation,
     ServiceTarget,
     parse_target,
 )
@@ -105,16 +103,8 @@ def target_problem(mesh: Mesh, text: str) -> tuple[str, Fix] | None:
 
 
 def check_connections(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse malformed entries, and keys that the mesh's formats lack."""
-    mesh, gate = draft.mesh, draft.key_gate
-    if mesh.isolation is Isolation.ENFORCE:
-        at = mesh.at.child("isolation")
-        yield from gate.check(KeyScope.MESH, "isolation", "mesh.yaml", "the mesh enforces isolation", at)
+    """Refuse malformed entries."""
     for each in draft.demand.assignments:
-        for key, is_set in (("connects", bool(each.connects)), ("outbound", each.outbound is not None)):
-            if is_set:
-                use = f"the assignment sets `{key}`"
-                yield from gate.check(KeyScope.ASSIGNMENT, key, each.id, use, each.at.child(key))
         for index, text in enumerate(each.connects):
             if parse_target(text) is None:
                 yield _entry_refusal(each, "connects", index, _TARGET_FORMS)

@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import can_read_data
@@ -97,8 +96,6 @@ def check_borrowed_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
     borrowers = [each for each in draft.demand.assignments if each.keys_from]
     lenders = assignments_by_identity(draft.mesh) if borrowers else {}
     for target in borrowers:
-        at, use = target.at.child("keys-from"), "the assignment uses another service's key"
-        yield from draft.key_gate.check(KeyScope.ASSIGNMENT, "keys-from", target.id, use, at)
         for name, identity in target.keys_from.items():
             source, binding = lenders.get(identity), draft.bindings.get((target.id, name))
             problem: str | None
@@ -117,6 +114,6 @@ def check_borrowed_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
                     Code.RESTORE_REFUSED,
                     f"{target.id}.{name}",
                     f"the key cannot be taken from {identity}: {problem}",
-                    at.child(name),
+                    target.at.child("keys-from", name),
                     answers=(Fix("to use the service's own key again, remove this entry"),),
                 )

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.database_images import POSTGRESQL, RABBITMQ, database_from_image, rabbitmq_folder
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
 from gitmesh.core.model.image_versions import compare_versions, repository, version_of
 from gitmesh.core.model.mesh import Assignment, Container, EnvFile, Module
 from gitmesh.core.model.paths import innermost_folder
@@ -26,9 +25,7 @@ _OUTSIDE = "/"
 
 
 def with_folders(reader: FieldReader, before: Record, after: Record) -> tuple[Record, list[Refusal]]:
-    """Return `after` with data folders (from 0.2.0 formats), and refusals for unconfirmed changes."""
-    if not can_read(after.formats or FIRST_RELEASE, V0_2):
-        return after, []
+    """Return `after` with data folders, and refusals for unconfirmed changes."""
     assignments, refused = dict(after.assignments), list[Refusal]()
     servers = {name: _known_servers(module) for name, module in reader.mesh.modules.items()}
     for id_, entry in after.assignments.items():

@@ -11,7 +11,6 @@ from contextlib import suppress
 
 from gitmesh.core.model.behind_proxy import proxy_ranges
 from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE, CertificateSource
-from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES
 from gitmesh.core.model.mesh import Assignment, Mesh, Provisioner
 from gitmesh.core.model.refusal import Code, Fix, Refusal
@@ -40,8 +39,6 @@ def certificate_source(reader: FieldReader, node: str) -> CertificateSource | No
 def check_edge_certificates(draft: ResolutionDraft) -> Iterator[Refusal]:
     """Refuse a certificate that could not be issued, or that no edge would serve."""
     for provider in certificate_providers(draft.mesh):
-        use = f"the module provides `{EDGE_CERTIFICATE}`"
-        yield from draft.key_gate.check(KeyScope.PROVIDES, EDGE_CERTIFICATE, provider.id, use, provider.at)
         if problem := _edge_problem(draft.mesh, provider) or _source_problem(draft.reader, provider):
             message, fix = problem
             yield Refusal(Code.ROUTE_BAD, provider.id, message, provider.at, answers=(fix,))

@@ -1,4 +1,4 @@
-"""Track the final restore points that removed applications still need (format 0.5.0).
+"""Track the final restore points that removed applications still need.
 
 The record lists the orphans that hold an application's last data, until its node confirms the point. The
 first orphan's ID names the request, because no later removal can have the same one.
@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from gitmesh.core.data.orphans import copies_of, is_trusted
 from gitmesh.core.data.requirements import has_content
 from gitmesh.core.model.backup import RemovedState
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_5, can_read
 from gitmesh.core.model.ids import assignment_path, module_of, node_of, orphan_order
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import Orphan, Record, Resource
@@ -24,7 +23,7 @@ from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 def with_final_points(mesh: Mesh, before: Record, after: Record) -> Record:
     """Return `after` with the open requests. A purge, a reassignment or the node's revocation ends one."""
-    if mesh.backup is None or not can_read(after.formats or FIRST_RELEASE, V0_5):
+    if mesh.backup is None:
         return after
     requests = {}
     for identity, ids in {**before.final_points, **dict(_new_requests(mesh, before, after))}.items():

@@ -14,8 +14,6 @@ from gitmesh.core.contract.values import (
     check_value,
     generated_length,
 )
-from gitmesh.core.model.format_keys import KeyScope
-from gitmesh.core.model.format_versions import V0_2, can_read, raise_release_fix
 from gitmesh.core.model.mesh import Assignment, Mesh, Schema
 from gitmesh.core.model.record import AssignmentRecord, FixedSecret
 from gitmesh.core.model.refusal import At, Code, Cost, Fix, Refusal, RelatedPlace, drop_fix
@@ -32,12 +30,8 @@ def generation_settings(secret: ResolvedSecret) -> FixedSecret:
 
 
 def check_fixed_secrets(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse schemas that exclude a fixed secret's current value, once per module requirement.
-
-    Also refuse `fresh` for such a secret in formats that cannot count it, because the secret would be
-    regenerated as soon as the formats are upgraded.
-    """
-    mesh, before, formats = draft.mesh, draft.demand.known, draft.formats
+    """Refuse schemas that exclude a fixed secret's current value, once per module requirement."""
+    mesh, before = draft.mesh, draft.demand.known
     unfit: dict[tuple[str, str], list[tuple[Assignment, str]]] = {}
     conflicts: dict[tuple[str, str, FixedSecret], str] = {}  # a module's assignments share its schemas
     for id_, entry in draft.entries.items():
@@ -46,17 +40,13 @@ def check_fixed_secrets(draft: ResolutionDraft) -> Iterator[Refusal]:
         for name in entry.secrets:
             if name in named:
                 yield from _check_fresh_count(mesh, assignment, previous, name)
-            if name in named and not draft.key_gate.allows(KeyScope.ASSIGNMENT, "fresh"):
-                at = assignment.at.child("fresh", named.index(name))
-                use = f"`fresh` regenerates the secret `{name}`"
-                yield from draft.key_gate.check(KeyScope.ASSIGNMENT, "fresh", f"{id_}.{name}", use, at)
-            elif name in previous.secrets and (name not in named or name in previous.fresh):
+            if name in previous.secrets and (name not in named or name in previous.fresh):
                 if (key := (assignment.module, name, previous.secrets[name])) not in conflicts:
                     conflicts[key] = _schema_conflict(draft.secrets[f"{id_}.{name}"].schema, key[2])
                 if why := conflicts[key]:
                     unfit.setdefault((assignment.module, name), []).append((assignment, why))
     for (_, name), group in unfit.items():
-        yield _secret_unfit_refusal(mesh, name, group, can_read(formats, V0_2))
+        yield _secret_unfit_refusal(mesh, name, group)
 
 
 def counts_regenerations(mesh: Mesh, secret: str) -> bool:
@@ -113,9 +103,7 @@ def _schema_conflict(schema: Schema, secret: FixedSecret) -> str:
     )
 
 
-def _secret_unfit_refusal(
-    mesh: Mesh, name: str, group: Sequence[tuple[Assignment, str]], has_v0_2_formats: bool
-) -> Refusal:
+def _secret_unfit_refusal(mesh: Mesh, name: str, group: Sequence[tuple[Assignment, str]]) -> Refusal:
     (first, why), others = group[0], [each.id for each, _ in group[1:]]
     also = f" (also for {first_and_more(others)})" if others else ""
     return Refusal(
@@ -127,7 +115,6 @@ def _secret_unfit_refusal(
         related=(RelatedPlace(first.at, "the data belongs to this assignment"),),
         answers=(
             Fix("allow the current value; use `length` and `form` to control how new values are generated"),
-            *(() if has_v0_2_formats else (raise_release_fix(mesh.gitmesh, "apply the next fix"),)),
             *_regenerate_fixes(name, [each for each, _ in group]),
         ),
     )

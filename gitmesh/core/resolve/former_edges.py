@@ -5,7 +5,6 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from gitmesh.core.model.behind_proxy import EDGE_SEAT, HTTP, HTTPS, supports_proxy
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.port_range import occupied_ports
@@ -15,10 +14,10 @@ from gitmesh.core.model.record import Record
 def with_former_edges(mesh: Mesh, stored: Record, record: Record) -> Record:
     """Return `record` with the edge's `forwarded_by`. `stored` is the last record, before any move."""
     edge, previous = record.holders.get(EDGE_SEAT, ""), stored.holders.get(EDGE_SEAT)
-    if previous is None or edge not in record.assignments:
-        return record
-    if not can_read(record.formats or FIRST_RELEASE, V0_4) or not supports_proxy(
-        mesh.modules[module_of(edge)]
+    if (
+        previous is None
+        or edge not in record.assignments
+        or not supports_proxy(mesh.modules[module_of(edge)])
     ):
         return record
     entry, known = record.of(edge), stored.of(previous).forwarded_by

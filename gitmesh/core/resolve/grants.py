@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_address, ip_network
 
 from gitmesh.core.definition.checker import address_fix
-from gitmesh.core.model.format_versions import is_strict
 from gitmesh.core.model.mesh import Assignment, Container, Job, Mesh, Module, ProviderKind
 from gitmesh.core.model.port_range import port_count
 from gitmesh.core.model.refusal import At, Code, Cost, Fix, Put, Refusal, RelatedPlace
@@ -38,8 +37,6 @@ def check_host_jobs(draft: ResolutionDraft) -> Iterator[Refusal]:
     mesh = draft.mesh
     for assignment in lacking_host_job_grant(mesh):
         fix = _grant_fix(assignment, HOST_JOB)
-        if not is_strict(mesh.gitmesh):  # an older controller would refuse the grant
-            fix = Fix("review and deploy the job; an upgrade then grants it", "gitmesh upgrade")
         for job in host_jobs(mesh.modules[assignment.module]):
             yield _grant_refusal(assignment, HOST_JOB, job.at.child("host"), fix)
 

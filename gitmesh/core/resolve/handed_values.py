@@ -10,7 +10,6 @@ from functools import cache
 
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.file_formats import UnwritableError, as_one_line, env_line, render
-from gitmesh.core.model.format_versions import V0_4, V0_6, can_read, raise_release_fix
 from gitmesh.core.model.mesh import Module, TextPosition
 from gitmesh.core.model.reference import Ref, references
 from gitmesh.core.resolve.resolver import Resolution
@@ -38,12 +37,12 @@ def why_unwritable(resolution: Resolution, values: Mapping[str, str]) -> str | N
     return None
 
 
-def fits_multiline_variable(resolution: Resolution, name: str, value: str) -> bool:
-    """Return whether `value` has several lines, and the mesh's nodes can pass it in the variable `name`."""
-    if "\n" not in value or name.endswith("_FILE") or not can_read(resolution.formats, V0_6):
+def fits_multiline_variable(name: str, value: str) -> bool:
+    """Return whether `value` has several lines, and a node can pass it in the variable `name`."""
+    if "\n" not in value or name.endswith("_FILE"):
         return False
     try:
-        _check_env_file_value(resolution, name, as_one_line(value))
+        _check_env_file_value(name, as_one_line(value))
     except UnwritableError:
         return False
     return True
@@ -67,7 +66,7 @@ def _format_errors(
                 if usage.place is TextPosition.ENV_FILE:
                     is_many = module.requires[read.requirement].asks.get("lines") == ("many",)
                     line = as_one_line(text) if is_many and "\n" in text else text
-                    _check_env_file_value(resolution, key, line)
+                    _check_env_file_value(key, line)
                 else:
                     render(usage.format, {key: text})
             except UnwritableError as fault:
@@ -80,17 +79,7 @@ def _format_errors(
                     yield from _format_errors(resolution, modules, consumer, Ref(name, usage.served), text)
 
 
-def _check_env_file_value(resolution: Resolution, name: str, text: str) -> None:
-    """Raise `UnwritableError` unless every release that the nodes may run can pass `text` to podman."""
+def _check_env_file_value(name: str, text: str) -> None:
+    """Raise `UnwritableError` unless a node can pass `text` to podman."""
     if len(env_line(name, text, strict=False).encode()) > _MAX_ENV_LINE_BYTES:
         raise UnwritableError(f"{name}: podman limits a variable to {_MAX_ENV_LINE_BYTES >> 10} KiB")
-    if can_read(resolution.formats, V0_4):
-        return
-    try:
-        env_line(name, text, strict=True)
-    except UnwritableError:
-        upgrade = raise_release_fix(resolution.mesh.gitmesh, "supply the value again", V0_4)
-        raise UnwritableError(
-            f"{name}: nodes older than gitmesh {V0_4} reject quotes, backslashes, `$`, ` #` and surrounding "
-            f"spaces in a secret variable\nto use this value, {upgrade.text}"
-        ) from None

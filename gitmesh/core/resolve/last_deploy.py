@@ -8,11 +8,6 @@ from msgspec import Struct
 
 from gitmesh.core.data.receipts import drop_dead_transfers
 from gitmesh.core.data.renames import apply_node_renames, follow_moves, lead_swaps, successors
-from gitmesh.core.model.format_versions import (
-    V0_4,
-    can_read,
-    formats_of,
-)
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Refusal
@@ -43,14 +38,7 @@ class LastDeploy(Struct, frozen=True):
     """With every node, assignment and requirement under its new name."""
     new_ids: Mapping[str, str]
     """The IDs of moved assignments, by their old IDs."""
-    formats: str
-    """The release whose formats the next deploy uses."""
     refusals: Sequence[Refusal]
-
-    @property
-    def port_moves(self) -> Mapping[str, str]:
-        """The moves that carry their ports along. Operators must reproduce older deploys, which did not."""
-        return self.new_ids if can_read(self.formats, V0_4) else {}
 
 
 def match_last_deploy(mesh: Mesh, record: Record) -> tuple[Mesh, LastDeploy]:
@@ -63,7 +51,6 @@ def match_last_deploy(mesh: Mesh, record: Record) -> tuple[Mesh, LastDeploy]:
         on_todays_nodes=apply_node_renames(mesh, stored),
         renamed=renamed,
         new_ids=new_ids,
-        formats=formats_of(mesh.gitmesh, renamed),
         refusals=[*node_refusals, *move_refusals],
     )
 

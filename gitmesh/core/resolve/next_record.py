@@ -22,11 +22,7 @@ from gitmesh.core.data.unassigned import (
     resume_entry,
     with_unassigned,
 )
-from gitmesh.core.model.format_versions import (
-    V0_2,
-    can_read,
-    release_to_record,
-)
+from gitmesh.core.model.format_versions import FORMAT
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.mesh import PRODUCTION, Mesh, ProviderKind
 from gitmesh.core.model.record import AssignmentRecord, FixedSecret, Record, Resource
@@ -78,12 +74,12 @@ def build_next_record(mesh: Mesh, last: LastDeploy, bound: BoundRequirements) ->
     entries = _build_record_entries(
         mesh, bound.demand, bound.bindings, bound.ports.of_leads(mesh), bound.secrets
     )
-    entries = with_names(reader, last.renamed, entries, last.formats)
+    entries = with_names(reader, last.renamed, entries)
     baseline = _baseline_record(mesh, last.renamed, entries)
     decided, reclaimed = _track_data(mesh, last, baseline, bound.holders, entries)
     # Versions follow the transfers, because a transfer may convert the data.
     record, version_refusals = with_versions(
-        mesh, last.renamed, decided.record, reclaimed, last.formats, converted=decided.converted
+        mesh, last.renamed, decided.record, reclaimed, converted=decided.converted
     )
     version_refusals += check_pending_upgrades(mesh, last.on_todays_nodes, record)
     record, folder_refusals = with_folders(reader, last.renamed, record)
@@ -103,14 +99,14 @@ def _with_features(mesh: Mesh, last: LastDeploy, bound: BoundRequirements, recor
     """Return `record` with the state that optional features keep in it."""
     record = replace(with_tags(mesh, record), overview_free_text=mesh.overview_free_text)
     record = with_release_images(mesh, last.renamed, record)
-    record = with_former_ports(last.on_todays_nodes, record, last.port_moves)
+    record = with_former_ports(last.on_todays_nodes, record, last.new_ids)
     record = with_copy_ports(mesh, last.on_todays_nodes, record, bound.ports.requests, bound.ports.numbers)
     record = with_replicas(mesh, bound.replicas, record)
-    record = with_former_copies(mesh, last.on_todays_nodes, record, last.formats)
+    record = with_former_copies(mesh, last.on_todays_nodes, record)
     record = with_former_edges(
         mesh, last.on_todays_nodes, record
     )  # after the replicas, whose ports it avoids
-    record = with_generations(mesh, last.stored, record, last.formats)
+    record = with_generations(mesh, last.stored, record)
     record = with_final_points(mesh, last.renamed, record)
     return with_kept_images(mesh, last.renamed, record)
 
@@ -177,15 +173,15 @@ def _track_data(
     """Return the next record with its transfers and orphans, and the reclaimed orphans by ID."""
     before, stored = last.renamed, last.on_todays_nodes
     elsewhere = before.assignments.keys() - last.stored.assignments.keys()
-    update = RecordUpdate(mesh, can_read(last.formats, V0_2), frozenset(last.new_ids.values()), elsewhere)
+    update = RecordUpdate(mesh, frozenset(last.new_ids.values()), elsewhere)
     kept = {id_: update.next_entry(id_, baseline.assignments[id_], each) for id_, each in entries.items()}
     current = Record(
         with_former_names(before, kept),
         holders=recorded_holders(before.holders, holders),
         dropped=used_allowances(mesh, before),
-        gitmesh=release_to_record(mesh.gitmesh),
-        formats=release_to_record(last.formats),
-        renamed=renamed_nodes(mesh) if update.tracks_data else {},
+        gitmesh=mesh.gitmesh,
+        formats=FORMAT,
+        renamed=renamed_nodes(mesh),
     )
     decided = decide_transfers(mesh, stored, before, with_replacements(mesh, before, current))
     record, reclaimed = update_orphans(mesh, before, decided.record, orphans_in_transit(stored, last.new_ids))

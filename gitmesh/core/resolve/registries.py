@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from gitmesh.core.model.declaration import MESH_MODULE, registry_of
-from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Mesh, Module, Schema
 from gitmesh.core.model.mesh_registry import REQUIRED_CONTRACTS, registry_requirement
@@ -42,7 +41,6 @@ def check_own_registries(draft: ResolutionDraft) -> Iterator[Refusal]:
         id_ = registry.assignment
         module = draft.mesh.modules[module_of(id_)]
         at = (registry_requirement(module) or module).at
-        yield from draft.key_gate.check(KeyScope.REQUIREMENT, "mesh", id_, "the module is a registry", at)
         for name, contract in REQUIRED_CONTRACTS.items():
             found = module.requires.get(name)
             if found is None or found.contract != contract or found.optional:

@@ -12,10 +12,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.data.requirements import is_fixed_secret
 from gitmesh.core.definition.unused import unused_requirements
-from gitmesh.core.model.format_keys import KeyScope
-from gitmesh.core.model.format_versions import raise_release_fix
 from gitmesh.core.model.ids import module_of, orphan_order
 from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
 from gitmesh.core.model.record import AssignmentRecord, Orphan, Record
@@ -162,7 +159,7 @@ def _recorded_resource_name(requirement: Requirement, entry: AssignmentRecord) -
 
 
 def check_renames(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse, once per module, a reused original name, a late `was`, and renames before 0.2.0 formats."""
+    """Refuse, once per module, a reused original name and a late `was`."""
     mesh = draft.mesh
     seen: set[tuple[str, str]] = set()
     for assignment in draft.demand.assignments:
@@ -177,11 +174,7 @@ def check_renames(draft: ResolutionDraft) -> Iterator[Refusal]:
             if name == first or (assignment.module, name) in seen:
                 continue
             seen.add((assignment.module, name))
-            at = requires[name].at
-            if not draft.key_gate.allows(KeyScope.REQUIREMENT, "was"):
-                subject, use = f"{assignment.module}.{name}", f"`{name}` is renamed from `{first}`"
-                yield from draft.key_gate.check(KeyScope.REQUIREMENT, "was", subject, use, at.child("was"))
-            elif first in requires and first not in names:
+            if first in requires and first not in names:
                 yield _name_reuse_refusal(assignment.module, requires[first], requires[name])
 
 
@@ -320,9 +313,7 @@ def _is_new(name: str, recorded: Collection[str], before: AssignmentRecord, unus
     return name not in unused if name in before.unused else name not in recorded
 
 
-def undeclared_rename_refusal(
-    mesh: Mesh, group: Sequence[SuspectedRename], has_v0_2_formats: bool
-) -> Refusal:
+def undeclared_rename_refusal(mesh: Mesh, group: Sequence[SuspectedRename]) -> Refusal:
     """Return one refusal for a suspected rename, covering all affected assignments of the module."""
     first, name = group[0].assignment, group[0].name
     requirement = mesh.modules[first.module].requires[name]
@@ -340,17 +331,12 @@ def undeclared_rename_refusal(
                 f"if it is the same requirement, remove `{was}` from {file} and set `was: {was}`", edits=edits
             )
         ]
-    elif has_v0_2_formats:
+    else:
         same = [
             Fix(
                 f"if it is the same requirement, set `was: {was}` for it in {file}",
                 edits=(Put(requirement.at.child("was"), was),),
             )
-        ]
-    else:
-        same = [
-            Fix(f"if it is the same requirement, keep the name `{was}` in {file}"),
-            raise_release_fix(mesh.gitmesh, f"set `was: {was}` for the requirement"),
         ]
     if group[0].place is not None and existing is None and not group[0].is_deployed:
         same.append(
@@ -365,7 +351,6 @@ def undeclared_rename_refusal(
             0, Fix(f"{back}, deploy {file} with both requirements, and remove `{other}` in the next commit")
         )
     new = "was never used" if group[0].is_deployed else "is new"
-    since = "" if has_v0_2_formats or not is_fixed_secret(requirement) else " (after that deploy)"
     return Refusal(
         Code.MOVE_UNSAID,
         f"{first.id}.{name}",
@@ -376,7 +361,7 @@ def undeclared_rename_refusal(
         answers=(
             *same,
             Fix(
-                f"if it is a different requirement, start from scratch{since}",
+                "if it is a different requirement, start from scratch",
                 f"gitmesh assign {first.module} {first.node} --fresh {name}",
             ),
         ),

@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 
 from gitmesh.core.data.orphans import ReclaimedOrphan
-from gitmesh.core.model.format_keys import KeyGate
 from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.resolve.bindings import Binding, ResolvedSecret
@@ -37,7 +36,6 @@ class ResolutionDraft(Struct, frozen=True, kw_only=True):
     earlier: Mesh | None
     record: Record
     """The last deploy's record, under current names."""
-    formats: str
     demand: Demand
     held: Mapping[str, str]
     """The holder of each seat at the last deploy."""
@@ -55,7 +53,3 @@ class ResolutionDraft(Struct, frozen=True, kw_only=True):
     next_record: Record
     """Includes orphans, but not yet data versions or the state of unassigned services."""
     taken_up: Mapping[str, ReclaimedOrphan]
-
-    @property
-    def key_gate(self) -> KeyGate:
-        return KeyGate(self.formats, self.mesh.gitmesh)

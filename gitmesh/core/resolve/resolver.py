@@ -12,9 +12,7 @@ from msgspec import Struct, field
 from gitmesh.core.data.orphans import (
     ReclaimedOrphan,
 )
-from gitmesh.core.model.format_versions import (
-    FIRST_RELEASE,
-)
+from gitmesh.core.model.format_versions import FORMAT
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Refusal, relocate_refusal, sort_refusals
@@ -51,7 +49,7 @@ class Resolution(Struct, frozen=True):
     ports: Mapping[tuple[str, str], int] = field(default_factory=dict)
     taken_up: Mapping[str, ReclaimedOrphan] = field(default_factory=dict)
     """The orphans that assignments reclaim, by orphan ID (G8)."""
-    formats: str = FIRST_RELEASE
+    formats: str = FORMAT
     """The release whose formats the deploy uses."""
     complete: bool = True
     """Whether every stage produced all its values, so that any refusals come from checks."""
@@ -98,7 +96,6 @@ def resolve(
         ports=bound.ports.of_leads(mesh),
         replicas=bound.replicas,
         taken_up=recorded.reclaimed,
-        formats=last.formats,
         complete=not stage_refusals,
         warnings=merge_spread_refusals(mesh, sort_refusals([*without_inherited_refusals(mesh, warnings)])),
     )
@@ -113,7 +110,6 @@ def _draft_resolution(
         mesh=mesh,
         earlier=earlier,
         record=last.renamed,
-        formats=last.formats,
         demand=bound.demand,
         held=last.on_todays_nodes.holders,
         holders=bound.holders,

@@ -1,4 +1,4 @@
-"""Decide and record the names of databases, buckets and virtual hosts (0.6.0 formats).
+"""Decide and record the names of databases, buckets and virtual hosts.
 
 A resource gets the name that its provider serves, and keeps it for as long as that provider has its data.
 `resource_name_checks` refuses the commits for which the two would differ.
@@ -12,7 +12,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.data.record_format import name_at, providers_of
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_6, can_read
 from gitmesh.core.model.identity import dns_label
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.refusal import At
@@ -98,8 +97,8 @@ class DeployedNames:
         entry, requirement = self._record.of(binding.consumer.id), binding.requirement.name
         if requirement not in entry.resources or entry.providers.get(requirement) != binding.by:
             return self.of(served)
-        if not can_read(self._record.formats or FIRST_RELEASE, V0_6):
-            return served.name  # older formats do not record it, and their meshes must keep working
+        if self._record.lacks_served_names:
+            return served.name  # the consumer works with it, and its resource keeps the default name
         return entry.resources[requirement].served or self.of(served)
 
     def is_confirmed(self, served: ServedName) -> bool:
@@ -109,11 +108,11 @@ class DeployedNames:
 
 
 def with_names(
-    reader: FieldReader, before: Record, entries: Mapping[str, AssignmentRecord], formats: str
+    reader: FieldReader, before: Record, entries: Mapping[str, AssignmentRecord]
 ) -> dict[str, AssignmentRecord]:
     """Return the commit's `entries` with the name of each resource at its provider."""
     named, deployed = dict(entries), DeployedNames(before)
-    for served in served_names(reader) if can_read(formats, V0_6) else ():
+    for served in served_names(reader):
         id_, requirement = served.binding.consumer.id, served.binding.requirement.name
         if (resource := named[id_].resources.get(requirement)) is None:
             continue

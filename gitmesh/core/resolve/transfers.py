@@ -1,4 +1,4 @@
-"""Decide which moves, upgrades and restores the nodes carry out automatically (0.3.0 formats).
+"""Decide which moves, upgrades and restores the nodes carry out automatically.
 
 The datasets first advance as for a manual move. This stage then hands them to a transfer if it can cover all
 of an assignment's moving data. Until the receipt, nobody here knows on which side the data is, so a transfer
@@ -23,7 +23,6 @@ from gitmesh.core.data.renames import lead_swaps
 from gitmesh.core.data.transitions import advance, starts_move
 from gitmesh.core.data.unassigned import is_same_path
 from gitmesh.core.model.database_images import POSTGRESQL, database_or_mirror
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, V0_4, can_read
 from gitmesh.core.model.hosted import is_hosted_by
 from gitmesh.core.model.http_service import is_service_contract
 from gitmesh.core.model.ids import module_of, node_of
@@ -55,8 +54,6 @@ def decide_transfers(mesh: Mesh, stored: Record, before: Record, after: Record) 
     `stored` is the last record with its own assignment IDs, `before` is that record under the commit's IDs,
     and `after` has the commit's entries.
     """
-    if not can_read(after.formats or FIRST_RELEASE, V0_3):
-        return TransferDecisions(after)
     planner = _TransferPlanner(mesh, stored, before, after)
     changes: dict[str, list[VersionChange]] = {}
     for change in version_changes(mesh, before, after, {}):
@@ -70,9 +67,8 @@ def decide_transfers(mesh: Mesh, stored: Record, before: Record, after: Record) 
             planner.start_restore(assignment, old_id, request)
         elif old_id and (entry.moving or entry.data_at or id_ in changes):
             planner.start_move(assignment, old_id, stored.of(old_id), changes.get(id_, ()))
-    if can_read(after.formats or FIRST_RELEASE, V0_4):
-        for writers in _dependent_moves(after, planner.old_ids):
-            planner.group_moves(writers)
+    for writers in _dependent_moves(after, planner.old_ids):
+        planner.group_moves(writers)
     return planner.finish()
 
 
@@ -108,9 +104,7 @@ class _TransferPlanner:
         is_settled = not (stored.moving or stored.unconfirmed or stored.data_at or stored.ran_as)
         if not is_settled or not stored.leaving.keys().isdisjoint(entry.data_at) or entry.awaited:
             return
-        if self._is_marked_moved(assignment) or not _can_move_automatically(
-            self.mesh, assignment, self.after
-        ):
+        if self._is_marked_moved(assignment) or not _can_move_automatically(self.mesh, assignment):
             return
         if any(
             is_hosted_by(self.mesh, at, entry.resources[name].contract) for name, at in entry.data_at.items()
@@ -362,11 +356,10 @@ class _TransferPlanner:
         return {each for id_ in ids for each in copy_ids(self.mesh.assignments[id_])}
 
 
-def _can_move_automatically(mesh: Mesh, assignment: Assignment, record: Record) -> bool:
+def _can_move_automatically(mesh: Mesh, assignment: Assignment) -> bool:
     """Return False for git, the controller and the vault, which a handover needs."""
-    if "mesh-edge" in mesh.modules[assignment.module].seats:
-        return can_read(record.formats or FIRST_RELEASE, V0_4)  # older nodes do not forward its ports
-    return bool(assignment.disposable) or is_application(mesh, assignment.id)
+    is_edge = "mesh-edge" in mesh.modules[assignment.module].seats
+    return is_edge or bool(assignment.disposable) or is_application(mesh, assignment.id)
 
 
 def _upgradable_cluster(

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_5, can_read
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import compare_versions, confirmation_key, tag_of, version_of
 from gitmesh.core.model.mesh import Assignment, Container, Mesh
@@ -17,9 +16,7 @@ from gitmesh.core.resolve.upgrades import versioned_containers
 
 
 def with_tags(mesh: Mesh, record: Record) -> Record:
-    """Return `record` with the tags of the images whose data has a version, if its formats allow that."""
-    if not can_read(record.formats or FIRST_RELEASE, V0_5):
-        return record
+    """Return `record` with the tags of the images whose data has a version."""
     tags = {_digest_key(each, run): tag_of(run.image) for each, run in _versioned_images(mesh, record)}
     return replace(record, tags=dict(sorted(tags.items())))
 

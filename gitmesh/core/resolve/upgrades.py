@@ -15,7 +15,6 @@ from msgspec.structs import replace
 
 from gitmesh.core.data.orphans import ReclaimedOrphan
 from gitmesh.core.model.database_images import POSTGRESQL, database_from_image
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_3, can_read
 from gitmesh.core.model.ids import node_of, orphan_order
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import (
@@ -136,16 +135,16 @@ def version_changes(
     for id_, entry in after.assignments.items():
         earlier, reads = before.of(id_), by_assignment[id_]
         previous = {**orphaned.get(id_, {}), **earlier.versions}
-        if earlier.not_started and _tracks_attempts(after, entry):
+        if earlier.not_started and _tracks_attempts(entry):
             changed = (name for name, version in earlier.versions.items() if reads.get(name) != version)
             previous |= {name: data_version(earlier, name) for name in changed}
         if previous and (previous != reads or earlier.earlier):
             yield from _assignment_version_changes(mesh, mesh.assignments[id_], earlier, entry, previous)
 
 
-def _tracks_attempts(record: Record, entry: AssignmentRecord) -> bool:
-    """Return whether the node can verify an upgrade's revert: 0.3.0 formats, and no unconfirmed move."""
-    return can_read(record.formats or FIRST_RELEASE, V0_3) and not entry.ran_as
+def _tracks_attempts(entry: AssignmentRecord) -> bool:
+    """Return whether the node can verify an upgrade's revert, which an unconfirmed move prevents."""
+    return not entry.ran_as
 
 
 def _next_upgrade_attempts(
@@ -293,23 +292,19 @@ def with_versions(
     before: Record,
     after: Record,
     taken: Mapping[str, ReclaimedOrphan],
-    formats: str,
     *,
     converted: Collection[str],
 ) -> tuple[Record, list[Refusal]]:
     """Return `after` with data versions recorded, and refusals for images that cannot use their data.
 
-    Formats before 0.2.0 store no versions. The first newer record takes them from the modules. A transfer
-    gives the `converted` assignments data of their images' versions.
+    A version that `before` lacks is taken from the module. A transfer gives the `converted` assignments data
+    of their images' versions.
     """
     before = _apply_container_renames(mesh, before, after)
     changes = [
         each for each in version_changes(mesh, before, after, taken) if each.assignment.id not in converted
     ]
     refused = list(_upgrade_refusals([each for each in changes if each.is_refused]))
-    if not can_read(formats, V0_2):
-        orphans, purging = without_versions(after.orphans), without_versions(after.purging)
-        return replace(after, orphans=orphans, purging=purging), refused
     by_assignment = _assignment_data_versions(mesh, after.assignments)
     by_hand = {name for name, module in mesh.modules.items() if _has_manual_upgrade(module)}
     assignments = dict(after.assignments)
@@ -319,7 +314,7 @@ def with_versions(
         if versions and (entry.places or entry.resources):
             last = before.of(id_)
             upgraded = last.versions and (last.versions != versions or last.upgrades)
-            tracked = upgraded and _tracks_attempts(after, entry) and id_ not in converted
+            tracked = upgraded and _tracks_attempts(entry) and id_ not in converted
             assignments[id_] = replace(
                 entry,
                 versions=versions,
@@ -376,7 +371,7 @@ def _renamed_containers(entry: AssignmentRecord, module: Module) -> dict[str, st
 
 
 def without_versions(orphans: Mapping[str, Orphan]) -> dict[str, Orphan]:
-    """Return the orphans without `versions`, which declarations and older formats omit."""
+    """Return the orphans without `versions`, which declarations omit."""
     return {id_: replace(each, versions={}) if each.versions else each for id_, each in orphans.items()}
 
 

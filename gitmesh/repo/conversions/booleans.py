@@ -8,8 +8,8 @@ from functools import lru_cache
 from itertools import takewhile
 from typing import TYPE_CHECKING
 
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_8, can_read
 from gitmesh.core.model.mesh import Json
+from gitmesh.repo.conversions.releases import predates
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.strict import CAPITALISED, holds_text, value_at
 from gitmesh.text.decoding import decode_utf8
@@ -29,7 +29,7 @@ def lower_booleans(files: Mapping[str, bytes], release: str | None) -> dict[str,
 
     Lines and columns stay the same.
     """
-    if can_read(release or FIRST_RELEASE, V0_8):
+    if not predates(release, "0.8.0"):
         return {}
     lowered = {
         path: _lower_file(blob)

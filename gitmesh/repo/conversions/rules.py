@@ -5,17 +5,24 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from gitmesh.core.resolve.checks.architecture_checks import check_architectures
+from gitmesh.core.resolve.checks.backup_checks import check_backup_exclusions
+from gitmesh.core.resolve.checks.bucket_switches import check_bucket_switches
 from gitmesh.core.resolve.checks.field_checks import check_narrowed, check_narrowed_logins
+from gitmesh.core.resolve.checks.replica_checks import check_watchers
+from gitmesh.core.resolve.checks.resource_name_checks import check_resource_names
 from gitmesh.core.resolve.checks.run_checks import Check
-from gitmesh.core.resolve.checks.uniqueness import check_shared_hosts
+from gitmesh.core.resolve.checks.uniqueness import check_shared_hosts, check_vacated_places
 from gitmesh.core.resolve.grants import check_host_jobs
 from gitmesh.core.resolve.seats import check_single_vault
 from gitmesh.core.resolve.unsafe_places import check_unsafe_places
 from gitmesh.repo.conversions.releases import predates
 
 _ADDED_CHECKS: Mapping[str, tuple[Check, ...]] = {
+    "0.2.0": (check_vacated_places,),
+    "0.3.0": (check_bucket_switches,),
+    "0.4.0": (check_backup_exclusions,),
     "0.5.0": (check_host_jobs, check_narrowed, check_shared_hosts, check_single_vault),
-    "0.6.0": (check_narrowed_logins,),
+    "0.6.0": (check_narrowed_logins, check_resource_names, check_watchers),
     "0.7.0": (check_architectures,),
     "0.8.0": (check_unsafe_places,),
 }

@@ -38,7 +38,7 @@ _WRONG_EXTENSION = re.compile(
 )
 """A document whose `.yaml` was forgotten or misspelt, or got a `.txt` from an editor."""
 _ROOT = re.compile(r"([1-9][0-9]{0,8}|next)\.root", re.ASCII)
-_TOP_FILES = ("mesh", "catalogue", "catalogue-ratchet", "seats", "rotations", "purges", "reveals")
+_TOP_FILES = ("mesh", "catalogue", "seats", "rotations", "purges", "reveals")
 _YAML_FOLDERS = {"contracts": _NAME, "nodes": _NAME, "spreads": _NAME, "values": _NAME, "handed": _HANDED}
 _YAML_FOLDERS |= dict.fromkeys(("rotations.d", "purges.d", "reveals.d", "choose.d"), _DROP_IN)
 TOP_FOLDERS = (*_YAML_FOLDERS, "modules", "assignments", "trust", "catalogue")

@@ -9,7 +9,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.definition.checker import suggest
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_6, can_read, raise_release_fix
 from gitmesh.core.model.mesh import Contract, Json
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace, drop_fix
 from gitmesh.core.model.vendored import catalogue_of
@@ -55,21 +54,6 @@ def check_pins(files: Mapping[str, bytes], pins: Mapping[str, Mapping[str, Json]
     for name in pins:
         if name not in folders:
             yield _missing_catalogue_refusal(name)
-
-
-def check_pin_keys(pins: Mapping[str, Mapping[str, Json]], release: str | None) -> Iterator[Refusal]:
-    """Refuse the keys that a controller or CI on the mesh's `release` cannot read. Nodes never see them."""
-    if can_read(release or FIRST_RELEASE, V0_6):
-        return
-    for name, pin in pins.items():
-        for key in sorted(pin.keys() & {"tag", "only"}):
-            yield Refusal(
-                Code.RELEASE_NEEDED,
-                f"catalogue {name}",
-                f"releases before {V0_6} cannot read `{key}`, and the mesh is not upgraded",
-                At(FILE, (name, key)),
-                answers=(raise_release_fix(release, "deploy this change", V0_6), drop_fix("or remove it")),
-            )
 
 
 def with_vendored_fixes(refusal: Refusal) -> Refusal:

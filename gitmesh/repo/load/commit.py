@@ -20,7 +20,6 @@ from gitmesh.core.definition.commands import command_flaws
 from gitmesh.core.definition.image_changes import image_flaws
 from gitmesh.core.definition.unused import check_unread, consumed_fields
 from gitmesh.core.model.failed_run import ERROR_EXCERPTS
-from gitmesh.core.model.format_versions import V0_6
 from gitmesh.core.model.heartbeat import POLL_INTERVAL
 from gitmesh.core.model.image_check import CHECK_IMAGES
 from gitmesh.core.model.isolation import Isolation
@@ -51,7 +50,6 @@ from gitmesh.repo.load.assignments import (
     without_empty_sections,
 )
 from gitmesh.repo.load.catalogues import (
-    check_pin_keys,
     check_pins,
     check_seats,
     seats_in,
@@ -81,7 +79,6 @@ from gitmesh.repo.load.mesh_file import (
     seats_of,
 )
 from gitmesh.repo.load.module import read_module
-from gitmesh.repo.load.newer_spellings import check_newer_spellings
 from gitmesh.repo.load.nodes import (
     check_addresses_differ,
     check_earlier_names,
@@ -101,7 +98,6 @@ from gitmesh.repo.load.override import (
 from gitmesh.repo.load.paths import classify_paths
 from gitmesh.repo.load.previews import derive_previews
 from gitmesh.repo.load.request_files import OPTIONS, check_reveals, check_rotations, read_handed
-from gitmesh.repo.load.retired_keys import explain_retired_keys
 from gitmesh.repo.load.root_keys import check_reveal_keys, check_sops_rules
 from gitmesh.repo.load.roots import PENDING_ROOT_PATH, check_roots, newest_root_blob, vault_node
 from gitmesh.repo.yaml import document
@@ -167,7 +163,6 @@ class _CommitLoader:
         self.unread = {each.at.file: _definition_id(each.at.file) for each in unread}
         self.broken = {each for each in self.unread.values() if each is not None}
         self.dropped_in: dict[At, At] = {}
-        self.release: str | None = None
 
     def refuse(
         self,
@@ -211,7 +206,7 @@ class _CommitLoader:
             return None, False
         value = {} if value is None and kind != "purges" else value
         violations = document.check(kind, file, value)
-        self.refusals += explain_retired_keys(violations, value) if kind == "module" else violations
+        self.refusals += violations
         if not violations:
             self.cache.add(kind, blob, value)
         return without_empty_sections(kind, value), not violations
@@ -219,10 +214,8 @@ class _CommitLoader:
     def mesh(self) -> Mesh:
         """Load and cross-check all files, and return the mesh."""
         settings = self._load_mesh_file()
-        # An invalid mesh.yaml must not also cause refusals that ask for an upgrade.
-        self.release = V0_6 if "mesh.yaml" in self.broken else settings.get("gitmesh")
         stored = self.files
-        if converted := lower_booleans(stored, self.release):
+        if converted := lower_booleans(stored, settings.get("gitmesh")):
             self.files = {**stored, **converted}
             self.paths, _ = classify_paths(self.files)
         known = seats_of(settings)
@@ -235,9 +228,6 @@ class _CommitLoader:
         modules = self._load_modules(contracts, seats)
         nodes = self._load_nodes()
         assignments, modules = self._load_assignments(modules, nodes)
-        if "mesh.yaml" not in self.broken:
-            assigning = (*(file for _, _, file in self.paths.assignments), *self.paths.spreads.values())
-            self.refusals += check_newer_spellings(settings, self.files, assigning)
         previews = derive_previews(
             assignments.values(), modules, self.broken, self.paths.handed, settings.get("domain")
         )
@@ -257,7 +247,6 @@ class _CommitLoader:
         )
         if "catalogue.yaml" not in self.broken:
             self.refusals += check_pins(stored, pins)
-            self.refusals += check_pin_keys(pins, self.release)
         # The assignments of a refused node or spread are unknown, so their secrets would appear to be gone.
         if not any(each.startswith(("nodes/", "spreads/")) for each in self.broken):
             self.refusals += check_rotations(rotations, assignments, modules, nodes)
@@ -376,7 +365,7 @@ class _CommitLoader:
         """Return a definition's file, preferring the mesh's own, and refuse conflicting ones (A6)."""
         used, *others = sorted(files, key=lambda each: each.startswith("catalogue/"))
         for other in others:
-            for refusal in check_duplicate(kind, name, used, other, files=self.files, release=self.release):
+            for refusal in check_duplicate(kind, name, used, other, files=self.files):
                 self.broken.add(f"{kind}s/{name}")
                 self.refusals.append(refusal)
         return used

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 
 from gitmesh.core.contract.meaning import have_same_meaning
 from gitmesh.core.contract.parse import parse_contract
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_6, can_read, raise_release_fix
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace
 from gitmesh.core.model.vendored import catalogue_of
@@ -17,17 +16,13 @@ from gitmesh.repo.yaml.strict import strictly_equal
 
 
 def check_duplicate(
-    kind: str, name: str, used: str, other: str, *, files: Mapping[str, bytes], release: str | None
+    kind: str, name: str, used: str, other: str, *, files: Mapping[str, bytes]
 ) -> Iterator[Refusal]:
-    """Refuse the vendored file `other` unless it equals `used`, and the mesh's `release` accepts that."""
-    message = f"there are two definitions of the {kind} `{name}`"
-    if not _are_equal(kind, used, other, files):
-        message, answers = f"{message}, and they differ", _conflict_fixes(kind, name, used, other)
-    elif not can_read(release or FIRST_RELEASE, V0_6):
-        message = f"{message}; they are equal, but releases before {V0_6} accept only one"
-        answers = [raise_release_fix(release, "deploy this change", V0_6)]
-    else:
+    """Refuse the vendored file `other` unless it equals `used`."""
+    if _are_equal(kind, used, other, files):
         return
+    message = f"there are two definitions of the {kind} `{name}`, and they differ"
+    answers = _conflict_fixes(kind, name, used, other)
     related = (RelatedPlace(At(used), "the other definition"),)
     yield Refusal(
         Code.DEFINED_TWICE, f"{kind} {name}", message, At(other), related=related, answers=tuple(answers)

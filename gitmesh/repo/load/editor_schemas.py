@@ -153,8 +153,6 @@ def schema_of_file(mesh: Mesh, path: str) -> Mapping[str, Json] | None:
     match PurePosixPath(path).parts:
         case ["assignments", node, name] if name.removesuffix(".yaml") in mesh.modules:
             return schema_of_assignment(mesh, name.removesuffix(".yaml"), node)
-        case ["catalogue-ratchet.yaml"]:  # accepted, but not edited by hand
-            return schema("ratchet")
         case ["catalogue", _, *inside] if inside:
             path = "/".join(inside)
     return next((each.schema for each in editor_schemas(mesh) if _matches_glob(path, each.files)), None)

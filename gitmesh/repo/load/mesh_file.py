@@ -18,7 +18,6 @@ from gitmesh.core.model.backup import CREDENTIAL, BackupSettings
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY, range_problem
 from gitmesh.core.model.codec import decode
 from gitmesh.core.model.container_settings import normalise_size, size_in_bytes
-from gitmesh.core.model.format_versions import is_strict
 from gitmesh.core.model.hostname import INVALID_CHARACTER_HINT, canonical_hostname, has_invalid_character
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import (
@@ -35,6 +34,7 @@ from gitmesh.core.model.preview import PreviewSettings
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, Respell, as_fixes, drop_fix, fill_fix
 from gitmesh.core.model.schedule import EVENTS, schedule_problem, seconds, zone_of
 from gitmesh.core.model.wording import closest_match
+from gitmesh.repo.conversions.settings import limits_preview_lifetime
 
 FILE = "mesh.yaml"
 
@@ -143,7 +143,7 @@ def check_mesh_file(settings: Mapping[str, Json]) -> Iterator[Refusal]:
         at = At(FILE, ("previews", "memory"), value=True)
         yield _mesh_refusal("expected a size from 10m to 10t", at, "write a size such as `512m` or `1.5g`")
     lifetime = settings.get("previews", {}).get("lifetime", _LONGEST_LIFETIME)
-    if seconds(lifetime) > seconds(_LONGEST_LIFETIME) and is_strict(settings.get("gitmesh")):
+    if seconds(lifetime) > seconds(_LONGEST_LIFETIME) and limits_preview_lifetime(settings.get("gitmesh")):
         at = At(FILE, ("previews", "lifetime"), value=True)
         yield _mesh_refusal(f"expected at most {_LONGEST_LIFETIME}", at, "write a duration such as `7d`")
     zone, domain = settings.get("timezone", "UTC"), settings.get("domain")

@@ -9,9 +9,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.definition.checker import suggest
 from gitmesh.core.definition.reads import module_texts
-from gitmesh.core.definition.retired_forms import retired_fix
 from gitmesh.core.model.backup import WHOLE
-from gitmesh.core.model.format_keys import KEY_RELEASES, KeyScope
 from gitmesh.core.model.mesh import (
     ConditionalPart,
     Container,
@@ -41,7 +39,11 @@ _DESKTOP_FILE = re.compile(r"/(?:\.DS_Store|\._[^/]+|Thumbs\.db|desktop\.ini|\.[
 """What file managers and editors leave in a directory. A site would serve it to anyone."""
 _FORMATS = ("text", "from", "ini", "env", "properties", "yaml", "json", "toml")
 _OPTIONS = ("module", "host", "narrow", "takes", "optional", "as", "was", "seat", "max-age", "backup-live")
-_PLAIN = KEY_RELEASES[KeyScope.CONTAINER].keys()
+_PLAIN = (
+    *("after", "workdir", "tty", "shm", "tmpfs", "update", "stop", "limits", "reload", "rollback"),
+    *("network", "pid", "capabilities", "keep-capabilities", "groups", "privileged", "within"),
+)
+"""The container options that reach the node as they are written."""
 _NOT_INHERITED_BY_JOBS = ("after", "reload", "rollback", "tty")
 _NUMBERS = {"major": 1, "minor": 2, "patch": 3}
 """The number of version components at each upgrade level."""
@@ -114,24 +116,14 @@ class _ModuleParser:
     def _parse_references(self, value: str, at: At) -> Text:
         try:
             return parse(value)
-        except ReferenceSyntaxError as bad:
-            self._refuse_reference_syntax(bad, at)
-            return ()
-
-    def _refuse_reference_syntax(self, bad: ReferenceSyntaxError, at: At) -> None:
-        if bad.retired:
-            head = bad.found.removeprefix("${").partition(":")[0].rstrip("}")
-            message = f"the `${{{head}:…}}` syntax is no longer supported"
+        except ReferenceSyntaxError:
             self.refuse(
-                Code.RETIRED_FORM, message, at, retired_fix(bad.found, self.value.get("requires", ()))
+                Code.REFERENCE_FORM,
+                "invalid reference: expected `${requirement:field}`",
+                at,
+                "name a requirement and a field of its contract, or write `$${` for a literal `${`",
             )
-            return
-        self.refuse(
-            Code.REFERENCE_FORM,
-            "invalid reference: expected `${requirement:field}`",
-            at,
-            "name a requirement and a field of its contract, or write `$${` for a literal `${`",
-        )
+            return ()
 
     def tree(self, value: Json, at: At) -> Tree:
         """Parse the references in every string of a nested value."""

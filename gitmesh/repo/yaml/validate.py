@@ -50,7 +50,6 @@ KINDS = (
     "choose",
     "catalogue",
     "seats",
-    "ratchet",
 )
 
 Violation = Any

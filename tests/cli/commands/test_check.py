@@ -12,8 +12,8 @@ from click.testing import CliRunner, Result
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
 from gitmesh.core.model.record import EMPTY
-from gitmesh.repo.git.last_record import last_record
 from gitmesh.repo.git.transport import RepoError
+from gitmesh.repo.load.last_record import last_record
 from tests.cli.small_mesh import FILES, SECOND_POSTGRES, commit, fake_deploy_record, git, write_mesh
 from tests.formats import CURRENT_FORMAT, CURRENT_RELEASE
 from tests.world import World

@@ -6,12 +6,12 @@ import pytest
 
 from gitmesh.repo.git.approved_commit import approved_commit
 from gitmesh.repo.git.cached_tree import open_cached_tree
-from gitmesh.repo.git.last_record import last_record
 from gitmesh.repo.git.objects import set_refs, write_commit
 from gitmesh.repo.git.ref_files import loose_refs, stored_commit
 from gitmesh.repo.git.run import RepoError
 from gitmesh.repo.git.transport import init_bare
 from gitmesh.repo.git.tree import open_tree
+from gitmesh.repo.load.last_record import last_record
 from tests.world import git
 
 DEPLOY = "refs/remotes/origin/deploy"

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from gitmesh.core.model.alerts import alert_senders, sends_alerts
-from gitmesh.core.model.format_versions import V0_6, can_read
 from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.refusal import Code, Fix, Refusal
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
@@ -22,7 +21,7 @@ def check_alert_destinations(draft: ResolutionDraft) -> Iterator[Refusal]:
 def watcher_obstacles(draft: ResolutionDraft, lead: Assignment) -> Iterator[tuple[Assignment, str]]:
     """Yield each other alerts service that shares a node with a watcher of `lead`, and that node."""
     senders = alert_senders(draft.mesh)
-    if lead in senders and can_read(draft.key_gate.formats, V0_6):
+    if lead in senders:
         for other in senders:
             shared = {other.node, *other.replicas}.intersection(lead.replicas)
             yield from ((other, node) for node in sorted(shared) if other.module != lead.module)

@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterator
 
 from gitmesh.core.definition.checker import suggest
-from gitmesh.core.model.format_versions import V0_4, can_read
 from gitmesh.core.model.hosted import is_hosted_by
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Mesh
@@ -30,9 +29,7 @@ _PATTERN = rf"(?:\\[^/]|[^\\\[]|\[\^?+(?:{_MEMBER}(?:-{_MEMBER})?)+\])*"
 
 
 def check_backup_exclusions(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse unusable patterns. Meshes in older formats must keep deploying, so they get a warning."""
-    if can_read(draft.key_gate.formats, V0_4):
-        yield from _unusable_exclusions(draft.mesh)
+    return _unusable_exclusions(draft.mesh)
 
 
 def check_continuous_backups(draft: ResolutionDraft) -> Iterator[Refusal]:

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.refusal import Code, Fix, Refusal
-from gitmesh.core.resolve.backups import BUCKET, dumped_requirements
+from gitmesh.core.resolve.backups import BUCKET
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
@@ -16,7 +15,7 @@ def check_bucket_switches(draft: ResolutionDraft) -> Iterator[Refusal]:
     """Require `fresh` for a new bucket, and `moved` for one that is removed or used again."""
     for assignment, needed in draft.demand.needed:
         id_, before = assignment.id, draft.baseline.of(assignment.id)
-        for name in _buckets(draft, draft.next_record, id_):
+        for name in _buckets(draft.next_record, id_):
             has_files = before.places.keys() - ({*draft.next_record.of(id_).fresh} - {*before.fresh})
             if not has_files or name in before.resources or _is_newly_moved(assignment, before, name):
                 continue
@@ -26,7 +25,7 @@ def check_bucket_switches(draft: ResolutionDraft) -> Iterator[Refusal]:
                 )
                 options = f"--use {name} --{'moved' if returns else 'fresh'} {name}"
                 yield _refusal(assignment, name, "adding a bucket would hide the existing files", options)
-        for name in _buckets(draft, draft.baseline, id_):
+        for name in _buckets(draft.baseline, id_):
             unused = draft.mesh.modules[assignment.module].requires.keys() - {each.name for each in needed}
             if name in unused and not _is_newly_moved(assignment, before, name):
                 options = f"--without {name} --moved {name}"
@@ -38,13 +37,8 @@ def _is_newly_moved(assignment: Assignment, before: AssignmentRecord, name: str)
     return assignment.has_moved(name) and not (before.has_moved(name) or assignment.is_fresh(name))
 
 
-def _buckets(draft: ResolutionDraft, record: Record, id_: str) -> Iterator[str]:
-    """Yield the bucket requirements, except those that earlier releases could switch in audited history."""
-    for name, resource in record.of(id_).resources.items():
-        if resource.contract == BUCKET and (
-            can_read(draft.formats, V0_3) or name in dumped_requirements(draft.mesh, record, id_)
-        ):
-            yield name
+def _buckets(record: Record, id_: str) -> list[str]:
+    return [name for name, resource in record.of(id_).resources.items() if resource.contract == BUCKET]
 
 
 def _refusal(assignment: Assignment, name: str, problem: str, options: str) -> Refusal:

@@ -7,8 +7,7 @@ from ipaddress import ip_address, ip_network
 
 from gitmesh.core.definition.unused import contract_fields_read
 from gitmesh.core.model.address_range import address_range_problem
-from gitmesh.core.model.format_keys import KeyScope
-from gitmesh.core.model.hosted import HOSTED, VERIFY_FULL, HostedServer, is_hosted
+from gitmesh.core.model.hosted import VERIFY_FULL, HostedServer, is_hosted
 from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Assignment, Mesh
@@ -20,14 +19,12 @@ from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
 def check_hosted_servers(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse older formats, two administrators of one server, and consumers that cannot connect."""
+    """Refuse two administrators of one server, and consumers that cannot connect."""
     mesh = draft.mesh
     servers: dict[tuple[str, str], HostedServer] = {}
     owners: dict[tuple[str, int], Assignment] = {}
     for each in sorted(draft.demand.assignments, key=lambda one: one.id not in draft.record.assignments):
         for provision in filter(is_hosted, mesh.modules[each.module].provides.values()):
-            use, at = "the module uses a hosted server", provision.at.child("provisioner", HOSTED)
-            yield from draft.key_gate.check(KeyScope.ADAPTER, HOSTED, each.id, use, at)
             yield from check_hosted_connections(draft, each.id, provision.contract)
             if server := hosted_server(mesh, draft.bindings, each.id, provision.contract):
                 servers[each.id, provision.contract] = server

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from gitmesh.core.definition.checker import ModuleChecker
 from gitmesh.core.definition.containers import check_upgrade
 from gitmesh.core.definition.image_changes import image_flaws
-from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.image_overrides import image_owners, module_with_images
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.refusal import Code, Fix, Refusal, RelatedPlace
@@ -19,8 +18,6 @@ from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 def check_image_overrides(draft: ResolutionDraft) -> Iterator[Refusal]:
     for each in draft.demand.assignments:
         if each.images:
-            use, at = "the assignment sets `images`", each.at.child("images")
-            yield from draft.key_gate.check(KeyScope.ASSIGNMENT, "images", each.id, use, at)
             yield from _check_entries(draft.mesh, each)
             yield from _check_module_settings(draft.mesh, each)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from gitmesh.core.definition.checker import suggest
-from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.mesh import Assignment, Module
 from gitmesh.core.model.refusal import Code, Fix, Refusal, RelatedPlace
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
@@ -16,8 +15,6 @@ def check_lead_only(draft: ResolutionDraft, lead: Assignment) -> Iterator[Refusa
     if not lead.lead_only:
         return
     module, key_at = draft.mesh.modules[lead.module], lead.at.child("lead-only")
-    use = "the assignment sets `lead-only`"
-    yield from draft.key_gate.check(KeyScope.ASSIGNMENT, "lead-only", lead.id, use, key_at)
     for number, name in enumerate(lead.lead_only):
         subject, at = f"{lead.id}.{name}", key_at.child(number)
         removal = Fix(f"remove `{name}` from `lead-only`", f"gitmesh set {lead.id} lead-only-={name}")

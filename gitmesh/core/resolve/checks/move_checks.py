@@ -14,13 +14,11 @@ from gitmesh.core.data.record_format import (
 )
 from gitmesh.core.data.transitions import advance, starts_move
 from gitmesh.core.definition.unused import unused_requirements
-from gitmesh.core.model.format_versions import raise_release_fix
 from gitmesh.core.model.ids import orphan_order
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.refusal import Code, Cost, Drop, Fix, Put, Refusal, RelatedPlace, drop_fix
-from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.resolve.requirement_renames import (
     SuspectedRename,
     suspected_renames,
@@ -29,43 +27,30 @@ from gitmesh.core.resolve.requirement_renames import (
 from gitmesh.core.resolve.upgrades import image_data_versions
 
 
-def check_moves(
-    mesh: Mesh, record: Record, entries: Mapping[str, AssignmentRecord], tracks_data: bool
-) -> Iterator[Refusal]:
-    """Compare the commit's `entries` with the record, and refuse changes that would leave data behind.
-
-    `tracks_data` means that the formats let a node wait for data from another provider.
-    """
-    emptied: dict[tuple[str, str], list[tuple[Assignment, str]]] = {}
+def check_moves(mesh: Mesh, record: Record, entries: Mapping[str, AssignmentRecord]) -> Iterator[Refusal]:
+    """Compare the commit's `entries` with the record, and refuse changes that would leave data behind."""
     renamed: dict[tuple[str, str], list[SuspectedRename]] = {}
     for id_, after in entries.items():
         assignment, before = mesh.assignments[id_], record.assignments.get(id_)
-        if tracks_data and assignment.moved:
+        if assignment.moved:
             yield from _check_moved_with_fresh(mesh, record, assignment, after)
         if before is None:
             continue
         yield from _check_removed_imports(assignment, before, after)
-        if tracks_data and assignment.moved is True and not before.moved:
+        if assignment.moved is True and not before.moved:
             yield from _check_ambiguous_moved(mesh, assignment, before, after)
         if _data_settings(before) == _data_settings(after) and not before.unused:
             continue
         yield from _check_leftover_marks(mesh, record, assignment, before, after)
-        for name in _source_providers(mesh, assignment.node, before, after) if tracks_data else ():
+        for name in _source_providers(mesh, assignment.node, before, after):
             holders = [each.location for each in read_resource(before, name).possible_holders]
             if holders and after.providers[name] not in holders and not assignment.is_fresh(name):
                 yield _third_provider_refusal(mesh, assignment, name, holders, name in before.data_at)
-        unused = unused_requirements(mesh.modules[assignment.module]) if tracks_data else set()
+        unused = unused_requirements(mesh.modules[assignment.module])
         for lost in suspected_renames(assignment, before, after, unused):
             renamed.setdefault((assignment.module, lost.name), []).append(lost)
-        for name, old in (
-            {} if tracks_data else _source_providers(mesh, assignment.node, before, after).items()
-        ):
-            if not (assignment.has_moved(name) or assignment.is_fresh(name)):
-                emptied.setdefault((old, after.providers[name]), []).append((assignment, name))
-    for (old, new), consumers in emptied.items():
-        yield _empty_provider_refusal(mesh, old, new, consumers)
     for group in renamed.values():
-        yield undeclared_rename_refusal(mesh, group, tracks_data)
+        yield undeclared_rename_refusal(mesh, group)
 
 
 def _source_providers(
@@ -286,32 +271,6 @@ def _leftover_refusal(assignment: Assignment, key: str, moves: str, again: str) 
         f"{moves}, but `{key}` is left over from an earlier move",
         assignment.at.child(key),
         answers=(Fix(f"remove {named} from {assignment.at.file}; {again}", edits=edits),),
-    )
-
-
-def _empty_provider_refusal(
-    mesh: Mesh, old: str, new: str, consumers: Sequence[tuple[Assignment, str]]
-) -> Refusal:
-    """Return one refusal for all consumers that change provider in formats that cannot wait for data."""
-    first, name = consumers[0]
-    requirement = mesh.modules[first.module].requires[name]
-    also = [f"{assignment.id}.{other}" for assignment, other in consumers[1:]]
-    others = f"; so would {first_and_more(also)}" if also else ""
-    stay = f"gitmesh pin {first.id} {name} {old}" if requirement.seat is None else None
-    return Refusal(
-        Code.MOVE_UNSAID,
-        f"{first.id}.{name}",
-        f"the data is at {old}, but the service would start empty at {new}{others}",
-        first.at.child("pins", name),
-        related=(RelatedPlace(requirement.at, "required here"),),
-        answers=(
-            raise_release_fix(mesh.gitmesh, "deploy this change to move the data"),
-            Fix(
-                "start empty at the new provider",
-                f"gitmesh assign {first.module} {first.node} --fresh {name}",
-            ),
-            Fix(f"keep using {old}", stay),
-        ),
     )
 
 

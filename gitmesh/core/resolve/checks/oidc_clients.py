@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.oidc_client import CLIENT_ID, CLIENT_SECRET, client_settings
 from gitmesh.core.model.refusal import Code, Fix, Refusal
@@ -38,9 +37,6 @@ def _check_client(draft: ResolutionDraft, binding: Binding) -> Iterator[Refusal]
             yield Refusal(Code.KEY_UNKNOWN, subject, message, at, answers=(fix,))
         elif refusal := value_type_refusal(consumer, requirement, at, schemas[key], value):
             yield refusal
-        elif key == written[0]:
-            use = "the service has its own client"
-            yield from draft.key_gate.check(KeyScope.ASSIGNMENT, "values.sso.client-id", subject, use, at)
     if is_external and id_key not in written:
         yield missing_value_refusal(consumer, requirement, id_key, {"type": "string"})
     if is_external and secret_key not in written:

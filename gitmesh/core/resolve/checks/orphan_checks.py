@@ -152,7 +152,7 @@ def _purge_refusal(
     elif id_.startswith(BACKUP_PURGE_PREFIX):
         why = (
             "purging backups needs an application that an earlier deployment removed, "
-            "`backup` in mesh.yaml, and the formats of gitmesh 0.4.0"
+            "and `backup` in mesh.yaml"
         )
     else:
         known = ", ".join(f"`{each}`" for each in sorted(orphans, key=orphan_order))

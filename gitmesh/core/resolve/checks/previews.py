@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.ids import assignment_of, module_of
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Mesh, Requirement
 from gitmesh.core.model.preview import close_fix, preview_number, preview_refusal
@@ -23,12 +22,7 @@ def check_previews(draft: ResolutionDraft) -> Iterator[Refusal]:
         return
     durable = _owners_of_durable_data(draft)
     for preview, requirements in previews:
-        at = preview.at.child("disposable")
-        if not draft.key_gate.allows(KeyScope.ASSIGNMENT, "disposable"):
-            yield from draft.key_gate.check(
-                KeyScope.ASSIGNMENT, "disposable", preview.id, "this is a preview", at
-            )
-        elif preview.id in durable:
+        if preview.id in durable:
             message = "an existing service, or the data that it left, cannot become disposable"
             fix = drop_fix("remove `disposable`, or give the preview another number")
             yield preview_refusal(preview.id, preview.at, message, fix)

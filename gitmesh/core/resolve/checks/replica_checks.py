@@ -9,7 +9,6 @@ from msgspec import Struct
 from gitmesh.core.definition.checker import suggest
 from gitmesh.core.definition.reads import tree_references
 from gitmesh.core.model.behind_proxy import EDGE_SEAT
-from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Mesh, Module, ProviderKind, Provision
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace, drop_fix
@@ -35,8 +34,6 @@ def check_replicas(draft: ResolutionDraft) -> Iterator[Refusal]:
         yield from check_lead_only(draft, lead)
         if not lead.replicas:
             continue
-        use, at = "the assignment sets `replicas`", lead.at.child("replicas")
-        yield from draft.key_gate.check(KeyScope.ASSIGNMENT, "replicas", lead.id, use, at)
         yield from _node_refusals(draft, lead)
         bindings = own_bindings(draft, lead)
         obstacles = [
@@ -45,6 +42,21 @@ def check_replicas(draft: ResolutionDraft) -> Iterator[Refusal]:
             *_storage_obstacles(draft.mesh.modules[lead.module], bindings),
             *_route_obstacles(draft.mesh.modules[lead.module], bindings),
             *_provider_obstacles(draft, lead, bindings),
+        ]
+        if obstacles:
+            yield unsafe_refusal(lead, obstacles)
+
+
+def check_watchers(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse two alerts services on one node, whose jobs would overwrite each other's files."""
+    for lead in (each for each in draft.demand.assignments if each.replicas):
+        obstacles = [
+            ReplicaObstacle(
+                sender.at,
+                f"{sender.module} also sends alerts from {node}",
+                f"remove `{node}` from `replicas`, because two alerts services already watch each other",
+            )
+            for sender, node in watcher_obstacles(draft, lead)
         ]
         if obstacles:
             yield unsafe_refusal(lead, obstacles)
@@ -114,9 +126,6 @@ def _assignment_obstacles(draft: ResolutionDraft, lead: Assignment) -> Iterator[
     if lead.disposable is not None:
         cause = "a preview runs on one node"
         yield ReplicaObstacle(lead.at.child("disposable"), cause, "replicate the original service instead")
-    for sender, node in watcher_obstacles(draft, lead):  # their jobs would overwrite each other's files
-        fix = f"remove `{node}` from `replicas`, because two alerts services already watch each other"
-        yield ReplicaObstacle(sender.at, f"{sender.module} also sends alerts from {node}", fix)
     # Rollouts and the fencing of data identify a service by its name.
     for other in draft.mesh.assignments.values():
         if other.module == lead.module and other.id != lead.id:

@@ -8,8 +8,6 @@ from collections.abc import Iterator
 from msgspec import Struct
 
 from gitmesh.core.data.orphans import copies_of
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_6, can_read, raise_release_fix
-from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import Orphan, Record
 from gitmesh.core.model.refusal import Code, Fix, Refusal, RelatedPlace
 from gitmesh.core.resolve.fields import FieldReader
@@ -53,10 +51,7 @@ _USED_BY_RESTORES = re.compile(r"[_-]until[_-]|_being_brought_over$")
 
 def check_resource_names(draft: ResolutionDraft) -> Iterator[Refusal]:
     """Check the names of new and changed bindings. Deployed ones keep working as they are."""
-    mesh, deployed = draft.mesh, DeployedNames(draft.record)
-    if not can_read(mesh.gitmesh or FIRST_RELEASE, V0_6):
-        yield from _check_downgrade(mesh, draft.record)
-        return
+    deployed = DeployedNames(draft.record)
     unsettled = [
         each
         for each in served_names(draft.reader)
@@ -68,28 +63,10 @@ def check_resource_names(draft: ResolutionDraft) -> Iterator[Refusal]:
         last = deployed.last_served(served)
         if problem := _name_problem(draft, served):
             yield _refusal(Code.RESOURCE_NAME_BAD, served, problem, _other_name_fix(served))
-        elif served.name != served.default and not can_read(draft.formats, V0_6):
-            problem = f"the {served.field} name `{served.name}` needs format {V0_6}"
-            fix = raise_release_fix(mesh.gitmesh, "make this change", V0_6)
-            yield _refusal(Code.RESOURCE_NAME_BAD, served, problem, fix)
         elif last is not None and not deployed.is_confirmed(served):
             yield _changed_refusal(served, last)
         elif conflict := _conflict_refusal(served, holders):
             yield conflict
-
-
-def _check_downgrade(mesh: Mesh, record: Record) -> Iterator[Refusal]:
-    """Refuse an older format while a resource has a name that its nodes would not use."""
-    for id_, entry in record.assignments.items():
-        for requirement, resource in entry.resources.items():
-            if resource.name:
-                yield Refusal(
-                    Code.RESOURCE_NAME_CHANGED,
-                    f"{id_}.{requirement}",
-                    f"the data is in `{resource.name}`, a name that formats before {V0_6} cannot declare",
-                    mesh.at.child("gitmesh").of_value(),
-                    answers=(Fix(f"keep `gitmesh: '{V0_6}'` or later"),),
-                )
 
 
 def _name_problem(draft: ResolutionDraft, served: ServedName) -> str | None:
@@ -199,7 +176,7 @@ def _refusal(code: Code, served: ServedName, problem: str, *answers: Fix) -> Ref
     )
 
 
-def resource_name_warnings(reader: FieldReader, record: Record, formats: str) -> Iterator[Refusal]:
+def resource_name_warnings(reader: FieldReader, record: Record) -> Iterator[Refusal]:
     """Yield a warning for each consumer that receives another name than its resource has in `record`.
 
     That works only behind a proxy, or with a resource that an operator created and that has no backups.
@@ -213,12 +190,5 @@ def resource_name_warnings(reader: FieldReader, record: Record, formats: str) ->
             f"the service receives the {served.field} name `{served.name}`, but gitmesh creates and backs "
             f"up `{name}`"
         )
-        if can_read(formats, V0_6):
-            serve = Fix(f"if the data is in `{name}`, serve that name and confirm it with `moved`")
-            answers = serve, _confirm_fix(served)
-        else:
-            upgrade = raise_release_fix(
-                reader.mesh.gitmesh, "see `gitmesh explain resource-name-changed`", V0_6
-            )
-            answers = Fix(f"unless a proxy translates the name, serve `{name}`"), upgrade
-        yield _refusal(Code.RESOURCE_NAME_CHANGED, served, problem, *answers)
+        serve = Fix(f"if the data is in `{name}`, serve that name and confirm it with `moved`")
+        yield _refusal(Code.RESOURCE_NAME_CHANGED, served, problem, serve, _confirm_fix(served))

@@ -8,7 +8,6 @@ from ipaddress import ip_network
 from itertools import accumulate
 
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY, EDGE_SEAT, HTTP, HTTPS, proxy_ranges, supports_proxy
-from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES, canonical_hostname, covers_hostname
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json, Mesh
@@ -64,7 +63,7 @@ def ask_location(binding: Binding, ask: str) -> At:
 
 
 def check_routes(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse options that the nodes or the provider would ignore, or that lack another setting."""
+    """Refuse options that the provider would ignore, or that lack another setting."""
     for route in draft.bindings.values():
         try:
             options = route_options(draft.reader, route)
@@ -73,20 +72,15 @@ def check_routes(draft: ResolutionDraft) -> Iterator[Refusal]:
         if not options:
             continue
         subject = f"{route.consumer.id}.{route.requirement.name}"
-        too_new = [key for key in options if not draft.key_gate.allows(KeyScope.ROUTE, key)]
-        for key in too_new[:1]:
-            at = ask_location(route, key)
-            yield from draft.key_gate.check(KeyScope.ROUTE, key, subject, f"the route uses `{key}`", at)
         for code, ask, message, fix in _option_problems(draft, route, options):
             yield Refusal(code, f"{subject}.{ask}", message, ask_location(route, ask), answers=(fix,))
 
 
 def check_proxy(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse `behind-proxy` if the nodes or the edge would ignore it."""
+    """Refuse `behind-proxy` if the edge would ignore it."""
     mesh, at = draft.mesh, At("mesh.yaml", (BEHIND_PROXY,))
     if not mesh.behind_proxy:
         return
-    yield from draft.key_gate.check(KeyScope.MESH, BEHIND_PROXY, at.file, "the mesh is behind a proxy", at)
     for edge in draft.demand.assignments:
         module = mesh.modules[edge.module]
         if proxy_ranges(mesh, edge) and not supports_proxy(module):

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from gitmesh.core.definition.checker import handed_value_fix
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.cycles import find_cycle
-from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.identity import identity_of, logins
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Mesh, Module
@@ -39,11 +38,10 @@ from gitmesh.core.resolve.checks.issuers import (
 )
 from gitmesh.core.resolve.checks.mass_removal import check_drops
 from gitmesh.core.resolve.checks.move_checks import check_moves, check_returns
-from gitmesh.core.resolve.checks.newer_keys import check_newer_keys
 from gitmesh.core.resolve.checks.oidc_clients import check_own_clients
 from gitmesh.core.resolve.checks.orphan_checks import check_older_copies, check_orphans
 from gitmesh.core.resolve.checks.previews import check_previews
-from gitmesh.core.resolve.checks.replica_checks import check_replicas
+from gitmesh.core.resolve.checks.replica_checks import check_replicas, check_watchers
 from gitmesh.core.resolve.checks.replica_data import check_replica_data
 from gitmesh.core.resolve.checks.replica_routes import check_replica_routes
 from gitmesh.core.resolve.checks.resource_name_checks import check_resource_names
@@ -254,7 +252,7 @@ def check_removals(draft: ResolutionDraft) -> list[Refusal]:
 def check_data(draft: ResolutionDraft) -> Iterator[Refusal]:
     """Refuse unconfirmed changes that would leave data behind or reuse the wrong data."""
     mesh, record = draft.mesh, draft.record
-    yield from check_moves(mesh, draft.demand.known, draft.entries, can_read(draft.formats, V0_2))
+    yield from check_moves(mesh, draft.demand.known, draft.entries)
     yield from check_orphans(mesh, record, draft.next_record, draft.taken_up)
     yield from check_returns(mesh, draft.baseline, draft.next_record, draft.taken_up)
     yield from check_older_copies(mesh, record, draft.next_record, draft.taken_up)
@@ -290,8 +288,7 @@ CHECKS: tuple[Check, ...] = (
     check_unsafe_places,
     check_identities,
     check_resource_names,
-    # Limits of the nodes' release, and permissions.
-    check_newer_keys,
+    # Unusable settings, and permissions.
     check_own_registries,
     check_backup_exclusions,
     check_continuous_backups,
@@ -301,6 +298,7 @@ CHECKS: tuple[Check, ...] = (
     check_host_jobs,
     check_previews,
     check_replicas,
+    check_watchers,
     check_replica_routes,
     check_service_calls,
     check_switched_ports,

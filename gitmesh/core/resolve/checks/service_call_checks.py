@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from functools import partial
 
 from gitmesh.core.definition.unused import contract_fields_read
-from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.http_service import http_port
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.model.route import written_ask
@@ -17,11 +16,9 @@ from gitmesh.core.resolve.service_calls import service_calls
 
 
 def check_service_calls(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse calls that an older controller cannot resolve, and those that would miss the replicas."""
+    """Refuse calls that would miss the replicas."""
     obstacles: dict[str, list[ReplicaObstacle]] = {}
     for call in service_calls(draft.mesh, draft.bindings):
-        subject, use = f"{call.consumer.id}.{call.requirement.name}", "the module requires another service"
-        yield from draft.key_gate.check(KeyScope.REQUIREMENT, "module", subject, use, call.requirement.at)
         if draft.mesh.assignments[call.by].replicas:
             obstacles.setdefault(call.by, []).extend(_route_obstacles(draft, call))
     for id_, found in obstacles.items():

@@ -11,7 +11,6 @@ from gitmesh.core.definition.podman_limits import limit_problem
 from gitmesh.core.definition.variables import container_parts, secret_files
 from gitmesh.core.model.container_settings import Setting, setting_targets, settings_of
 from gitmesh.core.model.file_formats import UnwritableError, env_line
-from gitmesh.core.model.format_versions import V0_6, can_read, raise_release_fix
 from gitmesh.core.model.mesh import Assignment, EnvFile, Module, ProviderKind
 from gitmesh.core.model.reference import references
 from gitmesh.core.model.refusal import Code, Refusal, drop_fix
@@ -35,13 +34,8 @@ def check_settings(draft: ResolutionDraft) -> list[Refusal]:
                 continue  # it has its own refusal
             if problem := setting_problem(draft.mesh.modules[assignment.module], each, assignment):
                 fix = drop_fix("change or remove the setting")
-            elif each.has_many_lines and not can_read(draft.formats, V0_6):
-                problem = f"a variable with several lines needs format {V0_6}"
-                fix = raise_release_fix(draft.mesh.gitmesh, "make this change", V0_6)
-            else:
-                continue
-            subject, at = f"{assignment.id}.{each.key.text}", replace(each.at, shown=False)
-            found[at] = Refusal(Code.VALUE_TYPE, subject, problem, at, answers=(fix,))
+                subject, at = f"{assignment.id}.{each.key.text}", replace(each.at, shown=False)
+                found[at] = Refusal(Code.VALUE_TYPE, subject, problem, at, answers=(fix,))
     return list(found.values())
 
 

@@ -6,8 +6,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from urllib.parse import urlsplit
 
-from gitmesh.core.model.format_keys import KeyScope
-from gitmesh.core.model.format_versions import V0_5, can_read, raise_release_fix
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.refusal import Code, Fix, Refusal
 from gitmesh.core.model.route import FORWARD_AUTH
@@ -35,14 +33,11 @@ def check_stops(draft: ResolutionDraft) -> Iterator[Refusal]:
         if each.id in roles:
             yield _refusal(each, f"it {roles[each.id]}, which deployments need")
         elif each.id in transfers:
-            yield _transfer_refusal(draft.mesh, each, transfers[each.id])
+            yield _transfer_refusal(each, transfers[each.id])
         elif dependants := _dependants(each.id, consumers):
             command = " ".join(("gitmesh stop", *dependants, each.id))
             fixes = [Fix("stop its dependants too", command)] if roles.keys().isdisjoint(dependants) else []
             yield _refusal(each, f"it is needed by {first_and_more(dependants, _MAX_LISTED)}", *fixes)
-        else:
-            use, at = "the assignment sets `stopped`", each.at.child("stopped")
-            yield from draft.key_gate.check(KeyScope.ASSIGNMENT, "stopped", each.id, use, at)
 
 
 def _refusal(assignment: Assignment, why: str, *fixes: Fix) -> Refusal:
@@ -55,20 +50,12 @@ def _refusal(assignment: Assignment, why: str, *fixes: Fix) -> Refusal:
     )
 
 
-def _transfer_refusal(mesh: Mesh, assignment: Assignment, transfer: Transfer) -> Refusal:
-    # A command that moves the service reports this before the new ID exists.
-    is_moving = assignment.id == transfer.assignment and transfer.writer not in ("", assignment.id)
-    id_, name = (transfer.writer, assignment.module) if is_moving else (assignment.id, assignment.id)
+def _transfer_refusal(assignment: Assignment, transfer: Transfer) -> Refusal:
     data = "its data" if assignment.id == transfer.assignment else f"the data of {transfer.assignment}"
-    fixes = [Fix("let it run", f"gitmesh resume {name} --sync")]
-    if transfer.has_source(Storage.CLUSTER):
-        action = "be upgraded"
-    else:
-        action = "move" if transfer.is_move else "be restored"
-        fixes.append(raise_release_fix(mesh.gitmesh, "repeat it while the service stays stopped", V0_5))
-    message = f"{id_} is stopped, and must run for {data} to {action}"
+    fix = Fix("let it run", f"gitmesh resume {assignment.id} --sync")
+    message = f"{assignment.id} is stopped, and must run for {data} to be upgraded"
     at = assignment.at.child("stopped")
-    return Refusal(Code.SERVICE_STOPPED, assignment.id, message, at, answers=tuple(fixes))
+    return Refusal(Code.SERVICE_STOPPED, assignment.id, message, at, answers=(fix,))
 
 
 def _running_consumers(mesh: Mesh, bindings: Mapping[tuple[str, str], Binding]) -> dict[str, set[str]]:
@@ -93,13 +80,9 @@ def _dependants(id_: str, consumers: Mapping[str, set[str]]) -> list[str]:
 
 
 def _transfers_that_need_running(draft: ResolutionDraft) -> Iterator[tuple[str, Transfer]]:
-    """Yield each service that must run for a transfer of this commit. A stop waits for earlier transfers.
-
-    An upgrade needs the old server. Before 0.5.0, nodes cannot transfer any data of a stopped service.
-    """
+    """Yield each service that an upgrade of this commit needs. A stop waits for earlier transfers."""
     for id_, each in draft.next_record.transfers.items():
-        needs_running = each.spec.has_source(Storage.CLUSTER) or not can_read(draft.formats, V0_5)
-        if needs_running and id_ not in draft.record.transfers:
+        if each.spec.has_source(Storage.CLUSTER) and id_ not in draft.record.transfers:
             for service in (each.spec.assignment, *each.spec.providers):
                 yield service, each.spec
 

@@ -8,8 +8,6 @@ from itertools import product
 from gitmesh.core.data.orphans import is_trusted
 from gitmesh.core.data.receipts import pending_restore
 from gitmesh.core.data.unassigned import is_same_path
-from gitmesh.core.model.format_keys import KeyScope
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, V0_7, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Mesh, RestoreRequest
 from gitmesh.core.model.paths import is_at_or_below
@@ -59,17 +57,7 @@ def check_restores(draft: ResolutionDraft) -> Iterator[Refusal]:
         if (request := pending_restore(draft.record, assignment)) is None:
             continue
         id_, at = assignment.id, assignment.at.child("restore")
-        key = "restore.from" if request.from_ else "restore"
-        if not draft.key_gate.allows(KeyScope.ASSIGNMENT, key):
-            use = f"the assignment requests {'a copy of another service' if request.from_ else 'a restore'}"
-            yield from draft.key_gate.check(KeyScope.ASSIGNMENT, key, id_, use, at)
-        elif request.trust_dump and not draft.key_gate.allows(KeyScope.ASSIGNMENT, "restore.trust-dump"):
-            use = "the restore lets the superuser load its dumps"
-            yield from draft.key_gate.check(KeyScope.ASSIGNMENT, "restore.trust-dump", id_, use, at)
-        elif request.logs and not draft.key_gate.allows(KeyScope.ASSIGNMENT, "restore.logs"):
-            use = "the restore replays a server's log"
-            yield from draft.key_gate.check(KeyScope.ASSIGNMENT, "restore.logs", id_, use, at)
-        elif request.trust_dump not in (0, request.request):
+        if request.trust_dump not in (0, request.request):
             yield Refusal(
                 Code.RESTORE_REFUSED,
                 id_,
@@ -149,9 +137,9 @@ def _former_server_problem(
 ) -> str | None:
     """Accept only a database that the record shows to have been the service's on that server."""
     record, database = draft.next_record, request.logs[name].database
-    if request.point or not can_read(record.formats or FIRST_RELEASE, V0_7):
+    if request.point:
         provider = record.of(id_).providers[name]
-        return f"`{name}` is now at {provider}, so the log of {server.id} needs format {V0_7} and no `point`"
+        return f"`{name}` is now at {provider}, so the log of {server.id} cannot be used with `point`"
     owners = {identity for identity, used in _databases_on(record, server.id) if used == database}
     if owners != {record.of(id_).resources[name].as_}:
         return f"`database` must name what `{name}` has left on {server.id}"
@@ -197,11 +185,8 @@ def _check_nesting(restore: RecordedTransfer, at: At) -> Iterator[Refusal]:
 
 
 def check_transfers(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse older formats, renamed participants, and moved or removed providers during a transfer."""
+    """Refuse renamed participants, and moved or removed providers during a transfer."""
     mesh, transfers = draft.mesh, draft.next_record.transfers
-    if not can_read(draft.formats, V0_3):
-        for each in draft.record.transfers.values():
-            yield transfer_pending_refusal(each.spec, "mesh", At("mesh.yaml", ("gitmesh",)))
     busy = {each.spec.assignment: each.spec for each in transfers.values()}
     for id_, transfer in sorted(transfers.items()):
         spec, participants = transfer.spec, draft.record.transfers.get(id_, transfer).spec.nodes

@@ -8,7 +8,6 @@ from contextlib import suppress
 
 from gitmesh.core.definition.checker import place_fix, value_fix
 from gitmesh.core.model.declaration import TextWithHoles
-from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.hostname import normalise_name
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of
@@ -154,10 +153,7 @@ def check_places(draft: ResolutionDraft) -> Iterator[Refusal]:
 
 
 def check_vacated_places(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse a new directory at a path that another assignment's data has not left yet.
-
-    This applies only from 0.2.0 formats, because `audit` must still resolve the deploys of 0.1.0.
-    """
+    """Refuse a new directory at a path that another assignment's data has not left yet."""
     entries = {**draft.record.assignments, **draft.next_record.assignments}  # includes removed assignments
     left = [(id_, entry.as_, *each) for id_, entry in entries.items() for each in entry.moving.items()]
     # `check_places` covers the end of a transfer that its application is assigned to.
@@ -172,7 +168,7 @@ def check_vacated_places(draft: ResolutionDraft) -> Iterator[Refusal]:
         for each in copies
         if not each.contract and each.at not in assigned.get(each.as_, ())
     ]
-    by_node = _directories_by_node(draft) if left and can_read(draft.formats, V0_2) else {}
+    by_node = _directories_by_node(draft) if left else {}
     for id_, identity, name, origin in dict.fromkeys(left):
         old = origin.location.rstrip("/") + "/"
         for place, new in by_node.get(origin.node, ()):

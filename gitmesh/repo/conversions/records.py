@@ -1,7 +1,10 @@
-"""Reconstruct the data that a 0.1.0 record lacks from the other files of its deploy (G8).
+"""Complete the record of an earlier release, so that the resolver can build on it (G8).
 
-Such a record has no fixed secrets or data versions, but commits that endanger them must still be refused. The
-vault node's slice lists all secrets, and the declarations name the running images.
+A 0.1.0 record has no fixed secrets or data versions, but commits that endanger them must still be refused.
+The vault node's slice lists all secrets, and the declarations name the running images.
+
+Before 0.6.0, every database, bucket and virtual host was created under its default name, whichever name its
+provider served, and the record has no trace of the served one.
 """
 
 from __future__ import annotations
@@ -13,14 +16,15 @@ from msgspec.structs import replace
 
 from gitmesh.core.contract.values import DEFAULT_SECRET_LENGTH, generated_length
 from gitmesh.core.model.database_images import IMAGES, database_from_image
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.image_versions import version_of
 from gitmesh.core.model.mesh import Json, RotationMode
-from gitmesh.core.model.record import FixedSecret, Record
+from gitmesh.core.model.record import FixedSecret, Record, Resource
+from gitmesh.repo.conversions.releases import predates
 
 _FixedSecretEntry = tuple[str, str, FixedSecret]
 """(assignment, requirement, generation settings)"""
+_RECORDS_NAMES = "0.6.0"
 _FIXED_MODES = frozenset(each.value for each in RotationMode if each.once)
 _SEARCH_TERMS = (
     *(f'"{each}"'.encode() for each in _FIXED_MODES),
@@ -30,7 +34,7 @@ _SEARCH_TERMS = (
 
 def supplement_paths(record: Record) -> tuple[str, ...]:
     """Return the deploy's files that may complete `record`; none from 0.2.0 on."""
-    if can_read(record.formats or FIRST_RELEASE, V0_2):
+    if not predates(record.formats, "0.2.0"):
         return ()
     vault = record.holders.get("mesh-vault")
     slices = () if vault is None else (f"nodes/{vault.partition('@')[2]}/slice.json",)
@@ -45,6 +49,8 @@ def is_supplement(blob: bytes) -> bool:
 
 def complete_record(record: Record, files: Mapping[str, bytes]) -> Record:
     """Return `record` with the secrets and versions in `files`, ignoring missing or malformed files."""
+    if predates(record.formats, _RECORDS_NAMES):
+        record = _mark_names_unknown(record)
     paths = supplement_paths(record)
     if not paths:
         return record
@@ -73,6 +79,24 @@ def complete_record(record: Record, files: Mapping[str, bytes]) -> Record:
         for id_, each in record.assignments.items()
     }
     return replace(record, assignments=assignments)
+
+
+def as_once_deployed(replayed: Record) -> Record:
+    """Return the record of a replayed commit, with the names that the commit's release gave to resources."""
+    if not predates(replayed.gitmesh, _RECORDS_NAMES):
+        return replayed
+    assignments = {
+        id_: replace(
+            entry,
+            resources={name: Resource(each.contract, each.as_) for name, each in entry.resources.items()},
+        )
+        for id_, entry in replayed.assignments.items()
+    }
+    return _mark_names_unknown(replace(replayed, assignments=assignments))
+
+
+def _mark_names_unknown(record: Record) -> Record:
+    return replace(record, lacks_served_names=any(each.resources for each in record.assignments.values()))
 
 
 def _database_versions(assignments: Mapping[str, Mapping[str, Json]]) -> Iterator[tuple[str, str, str]]:

@@ -14,7 +14,7 @@ from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.codec import DecodeError
 from gitmesh.core.model.record import EMPTY, Record, from_json
-from gitmesh.core.resolve.old_record import complete_record, supplement_paths
+from gitmesh.repo.conversions.records import complete_record, supplement_paths
 from gitmesh.repo.git.history import files_at
 from gitmesh.repo.git.ref_files import stored_commit
 from gitmesh.repo.git.run import SHA256_UNSUPPORTED, RepoError, query_git, raise_if_dubious_ownership
