@@ -7,6 +7,7 @@ import pytest
 from gitmesh.catalogue import bundled, merge
 from gitmesh.catalogue.bundled import definitions, origin_of, release_files, releases, stamped, unstamped
 from gitmesh.catalogue.merge import merge_definition
+from gitmesh.repo.conversions.modules import without_omitted_keys
 from gitmesh.repo.yaml.document import read
 from tests.real import PROJECT
 from tests.years.released import RELEASES
@@ -93,14 +94,15 @@ def test_unedited_definitions_of_each_release_become_current(release):
 
 
 @pytest.mark.system
-def test_live_marks_arrive_once_the_mesh_names_a_release_that_reads_them():
-    files = stamped(release_files("0.3.0"), "0.3.0")
-    for release in ("0.3.0", "0.4.0"):
-        files["mesh.yaml"] = f"gitmesh: '{release}'\n".encode()
-        for main in definitions(files):
-            files |= merge_definition(files, main).changes
-            is_marked = release == "0.4.0" and b"backup-live" in release_files()[main]
-            assert (b"backup-live" in files[main]) is is_marked
+def test_live_marks_arrive_in_copies_that_were_made_without_them():
+    files = stamped(release_files("0.4.0"), "0.4.0")
+    for main in definitions(files):
+        files[main] = without_omitted_keys(files[main], b"")
+        assert b"backup-live:" not in files[main]
+        merged = merge_definition(files, main)
+        files |= merged.changes
+        assert not merged.conflicts
+        assert (b"backup-live" in files[main]) is (b"backup-live" in release_files()[main])
     assert b"backup-live" in files["modules/immich/module.yaml"]
 
 

@@ -14,14 +14,12 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.catalogue.bundled import release_files
 from gitmesh.catalogue.lint import lint
 from gitmesh.cli.main import cli
-from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.repo.yaml.document import read
 from gitmesh.report.plans.plan_markdown import as_markdown
 from tests.catalogue.vendoring import SCHEMA, change, refused, run, vendor, vendored_files
 from tests.cli.small_mesh import FILES, commit, git, write_mesh
-from tests.formats import with_release
 from tests.real import PROJECT
 
 pytestmark = pytest.mark.integration
@@ -133,18 +131,6 @@ def test_only_equal_definitions_count_as_one(shop, mesh):
     write_mesh(mesh, {"contracts/search.yaml": SEARCH, "modules/wiki/notes.txt": "mine"})
     write_mesh(mesh, {"modules/wiki/module.yaml": SHOP["modules/wiki/module.yaml"]})
     assert {each.subject for each in open_mesh(mesh).resolve()[1]} == {"module wiki"}
-
-
-def test_earlier_format_gets_nothing_that_its_controller_refuses(shop, tmp_path):
-    old = write_mesh(tmp_path / "old", mesh=with_release(FILES["mesh.yaml"], FIRST_RELEASE))
-    vendor(old, shop, "--only", "wiki", code=3)
-    vendor(old, f"{shop}@v1")
-    assert pin(old).keys() == {"from", "commit", "sha256"} and not refused(old)
-    pins = (old / "catalogue.yaml").read_text()
-    write_mesh(
-        old, {"contracts/search.yaml": SEARCH, "catalogue.yaml": pins.replace("from:", "tag: v1, from:")}
-    )
-    assert set(refused(old)) == {"defined-twice", "release-needed"}
 
 
 def test_selection_survives_updates(shop, mesh):

@@ -9,7 +9,6 @@ from gitmesh.catalogue.bundled import files_of, module_path, release_files, stam
 from gitmesh.catalogue.bundled_images import bundled_images
 from gitmesh.catalogue.merge import merge_definition
 from gitmesh.catalogue.superseded import ServiceImages, superseded_images
-from gitmesh.core.model.format_versions import V0_3, V0_4, V0_6, V0_7
 from gitmesh.images.update import image_lines, newer_tags
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
@@ -17,15 +16,11 @@ from gitmesh.repo.yaml.edit import put
 DIGEST = f"sha256:{'a' * 64}"
 
 
-def settings(release):
-    return {"mesh.yaml": f"gitmesh: '{release}'\n".encode()}
-
-
 def copy_of(name, origin, tag):
     """Return a mesh whose module from the release `origin` has another tag, and that image."""
     main, line = module_path(name), bundled_images(name, origin)[0]
     files, image = stamped(files_of(release_files(origin), main), origin), f"{line.repository}:{tag}"
-    return files | settings(__version__) | {main: put(files[main], [*line.keys, "image"], image)}, image
+    return files | {main: put(files[main], [*line.keys, "image"], image)}, image
 
 
 @pytest.mark.parametrize(
@@ -34,14 +29,14 @@ def copy_of(name, origin, tag):
         ("miniflux", __version__, "2.2.19", None, "gitmesh image update miniflux"),
         ("postgres", __version__, "16.4", None, "gitmesh image update postgres --major"),
         ("gitea", __version__, "1.25.3-rootless", None, "gitmesh image update gitea --major"),
-        ("miniflux", V0_3, "2.2.99", None, "gitmesh catalogue update miniflux"),
+        ("miniflux", "0.3.0", "2.2.99", None, "gitmesh catalogue update miniflux"),
         ("miniflux", __version__, "2.9.1", "2.9.0", "gitmesh image set miniflux@athens --unset"),
         ("miniflux", __version__, "2.9.1", "2.9.2", None),
         ("miniflux", __version__, "2.9.1", "sha-4821907", None),
         ("postgres", __version__, "17", None, None),
-        ("postgres", V0_7, "17.12", None, None),
+        ("postgres", "0.7.0", "17.12", None, None),
         ("postgres", __version__, "17.12", None, None),
-        ("postgres", V0_3, "17.6", None, "gitmesh catalogue update postgres"),
+        ("postgres", "0.3.0", "17.6", None, "gitmesh catalogue update postgres"),
         ("postgres", __version__, "17.6", None, "gitmesh image update postgres"),
     ],
 )
@@ -57,29 +52,28 @@ def test_note_ends_in_its_fix(name, origin, tag, running, command):
 @pytest.mark.parametrize(
     ("name", "origin", "tag"),
     [
-        ("synapse", V0_6, "v1.163.2"),
-        ("synapse", V0_6, "v1.167.0"),
-        ("mediawiki", V0_6, "1.43.11"),
-        ("mediawiki", V0_6, "1.43.12"),
-        ("mariadb", V0_6, "11.8.9"),
-        ("gitea", V0_7, "28.4.0-rootless"),
-        ("gitea", V0_7, "28.5.0-rootless"),
-        ("sso", V0_7, "28.5.0"),
-        ("immich", V0_7, "v3.4.3"),
-        ("paperless-ngx", V0_7, "3.5.1"),
-        ("umami", V0_7, "3.5.0"),
-        ("pgadmin", V0_7, "9.19"),
-        ("registry", V0_7, "3.1.4"),
-        ("redis", V0_7, "8.2.11"),
-        ("redis", V0_7, "8.12.1"),
-        ("ntfy", V0_7, "v2.40.0"),
-        ("prometheus", V0_7, "v3.13.5"),
+        ("synapse", "0.6.0", "v1.163.2"),
+        ("synapse", "0.6.0", "v1.167.0"),
+        ("mediawiki", "0.6.0", "1.43.11"),
+        ("mediawiki", "0.6.0", "1.43.12"),
+        ("mariadb", "0.6.0", "11.8.9"),
+        ("gitea", "0.7.0", "28.4.0-rootless"),
+        ("gitea", "0.7.0", "28.5.0-rootless"),
+        ("sso", "0.7.0", "28.5.0"),
+        ("immich", "0.7.0", "v3.4.3"),
+        ("paperless-ngx", "0.7.0", "3.5.1"),
+        ("umami", "0.7.0", "3.5.0"),
+        ("pgadmin", "0.7.0", "9.19"),
+        ("registry", "0.7.0", "3.1.4"),
+        ("redis", "0.7.0", "8.2.11"),
+        ("redis", "0.7.0", "8.12.1"),
+        ("ntfy", "0.7.0", "v2.40.0"),
+        ("prometheus", "0.7.0", "v3.13.5"),
     ],
 )
 def test_mesh_is_told_of_a_security_release_and_gets_it(name, origin, tag):
     """The tags are those that `origin` shipped, and later ones that its `add` may have selected."""
     (files, image), fixed = copy_of(name, origin, tag), bundled_images(name)[0]
-    files |= settings(origin)
     service = ServiceImages(f"{name}@athens", name, {fixed.keys[1]: f"{image}@{DIGEST}"})
     (note,) = superseded_images(files, [service], lambda _: [])[service.id]
     assert note.endswith(f": gitmesh catalogue update {name}")
@@ -98,10 +92,10 @@ def merged_images(files, name):
 @pytest.mark.parametrize(
     ("origin", "tag", "kept", "next_tag"),
     [
-        (V0_7, "17.12", "17.12", "17.21"),
-        (V0_7, "17.20", "17.20", "17.21"),
-        (V0_3, "17.6", "17.12", "17.21"),
-        (V0_7, "18.1", "18.7", "18.8"),
+        ("0.7.0", "17.12", "17.12", "17.21"),
+        ("0.7.0", "17.20", "17.20", "17.21"),
+        ("0.3.0", "17.6", "17.12", "17.21"),
+        ("0.7.0", "18.1", "18.7", "18.8"),
     ],
 )
 def test_postgres_keeps_its_major_version_and_gets_its_patches(origin, tag, kept, next_tag):
@@ -111,9 +105,9 @@ def test_postgres_keeps_its_major_version_and_gets_its_patches(origin, tag, kept
 
 
 def test_immich_is_updated_without_its_database():
-    images, files = merged_images(copy_of("immich", V0_7, "v3.4.2")[0], "immich")
+    images, files = merged_images(copy_of("immich", "0.7.0", "v3.4.2")[0], "immich")
     old, new = (
-        {each.keys[1]: each.image for each in bundled_images("immich", x)} for x in (V0_7, __version__)
+        {each.keys[1]: each.image for each in bundled_images("immich", x)} for x in ("0.7.0", __version__)
     )
     running = {name: each.image for name, each in images.items()}
     assert old["database"] != new["database"]
@@ -125,7 +119,7 @@ def test_immich_is_updated_without_its_database():
 
 
 def test_merge_stays_within_a_range_that_the_operator_has_ended():
-    main, (files, image) = module_path("redis"), copy_of("redis", V0_7, "8.2.13")
+    main, (files, image) = module_path("redis"), copy_of("redis", "0.7.0", "8.2.13")
     files[main] = files[main].replace(b"to: '8'}", b"to: '8.2'}")
     assert f"image: {image}\n".encode() in merge_definition(files, main).changes[main]
 
@@ -138,21 +132,21 @@ def test_override_whose_update_is_not_deployed_yet_is_not_blamed():
 
 def test_copy_that_an_old_mesh_received_without_maintained_series_gets_them():
     main = module_path("postgres")
-    copy = stamped(files_of(release_files(V0_7), main), V0_7)
+    copy = stamped(files_of(release_files("0.7.0"), main), "0.7.0")
     copy[main] = re.sub(rb"(?m)^    maintained: .*\n", b"", copy[main])
     assert b"versions:" in copy[main] and b"maintained:" not in copy[main]
-    merged = merge_definition(copy | settings(__version__), main)
+    merged = merge_definition(copy, main)
     assert merged.changes == stamped({main: release_files()[main]})
 
 
 def test_merge_replaces_a_selected_image_below_the_new_range(monkeypatch):
     main = module_path("jellyfin")
-    files, _ = copy_of("jellyfin", V0_4, "10.11.99")
+    files, _ = copy_of("jellyfin", "0.4.0", "10.11.99")
     ported = put(
-        release_files(V0_4)[main], ["containers", "jellyfin", "image"], "docker.io/jellyfin/jellyfin:12.1"
+        release_files("0.4.0")[main], ["containers", "jellyfin", "image"], "docker.io/jellyfin/jellyfin:12.1"
     )
     ported = put(ported, ["containers", "jellyfin", "versions"], {"from": "12", "to": "12"})
-    newer = {**release_files(V0_4), main: ported}
+    newer = {**release_files("0.4.0"), main: ported}
     monkeypatch.setattr(
         "gitmesh.catalogue.merge.release_files",
         lambda origin=None: release_files(origin) if origin else newer,

@@ -14,11 +14,9 @@ from gitmesh.app.backup.run import select_sets
 from gitmesh.app.errors import UsageError
 from gitmesh.app.names import matching_ids
 from gitmesh.app.remote.access import names_service
-from gitmesh.core.model.format_versions import V0_3
 from gitmesh.repo.yaml.document import read
 from tests.cli.mesh_setup import file_contents, gitmesh
 from tests.cli.small_mesh import FILES, SECOND_POSTGRES, write_mesh
-from tests.formats import CURRENT_RELEASE, with_release
 
 GITEA = "assignments/athens/gitea.yaml"
 MODULE = "modules/gitea/module.yaml"
@@ -68,18 +66,8 @@ def test_unclear_name_lists_candidates(tmp_path: Path, command: str, id_: str, t
     assert file_contents(tmp_path) == before
 
 
-@pytest.mark.parametrize(
-    ("command", "release"),
-    [
-        # Later formats give each assignment its own image.
-        ("image set gitea@athens 1.25", V0_3),
-        ("image update gitea@athens", V0_3),
-        ("set gitea@athens title=a --mesh", CURRENT_RELEASE),
-    ],
-)
-def test_one_assignment_does_not_stand_for_its_siblings(tmp_path: Path, command: str, release: str) -> None:
-    files = TWICE | {"mesh.yaml": with_release(FILES["mesh.yaml"], release)}
-    done = run(write_mesh(tmp_path, files), command)
+def test_one_assignment_does_not_stand_for_its_siblings(tmp_path: Path) -> None:
+    done = run(write_mesh(tmp_path, TWICE), "set gitea@athens title=a --mesh")
     assert done.exit_code == 2 and "gitea@delphi" in done.output
 
 

@@ -6,7 +6,6 @@ import subprocess
 
 import pytest
 
-from gitmesh import __version__
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.emit.module_yaml import format_document
@@ -111,18 +110,12 @@ def test_a_job_keeps_its_user_and_mounts(folder):
     assert refusals_for(done, values={"web.name": "a.example.net"}) == []
 
 
-def test_job_after_needs_a_known_container_and_a_recent_release(folder):
+def test_job_after_needs_a_known_container(folder):
     web = "depends_on: {own: {condition: service_completed_successfully}}"
     done = draft_compose(
         folder, compose_text(web, own="image: a/b:1, command: up, depends_on: [db]", db="image: mongo")
     )
     assert done.module["jobs"]["own"]["after"] == ["db"]
-    older = {
-        "mesh.yaml": template_mesh().files["mesh.yaml"].replace(__version__.encode(), b"0.1.0"),
-        "modules/app/module.yaml": format_document(done.module),
-        "assignments/athens/app.yaml": b"",
-    }
-    assert "app.jobs.own" in {each.subject for each in template_mesh().with_files(older).resolve()[1]}
     done.module["jobs"]["own"]["after"] = ["gone"]
     assert "`gone`" in refusals_for(done)[0]
 

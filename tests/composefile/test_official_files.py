@@ -3,10 +3,7 @@
 import json
 
 import pytest
-from msgspec.structs import replace
 
-from gitmesh import __version__
-from gitmesh.catalogue.bundled import readable_by
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.read.load import load
@@ -76,22 +73,10 @@ def test_listen_address_gives_the_port(folder, keys, port):
     assert done.module["requires"]["http"]["listens"] == port
 
 
-def test_working_directory_is_imported_if_the_mesh_format_supports_it(folder):
+def test_working_directory_is_imported(folder):
     done = draft_compose(folder, compose_text("working_dir: /app/sub/"))
     assert done.module["containers"]["web"]["workdir"] == "/app/sub"
     assert not refusals_for(done, values={"web.name": "app.example.org"})
-    older = draft_again(folder, mesh=replace(template_mesh().mesh, gitmesh="0.2.0"))
-    assert "web.working_dir" in ledger_messages(older, Disposition.LEFT)
-
-
-def test_workdir_is_refused_in_an_older_format():
-    mesh, path = template_mesh(), "modules/redis/module.yaml"
-    files = {
-        "mesh.yaml": mesh.files["mesh.yaml"].replace(__version__.encode(), b"0.2.0"),
-        path: mesh.files[path].replace(b"\n    image:", b"\n    workdir: /data\n    image:"),
-    }
-    refusals = mesh.with_files(readable_by(files, files)).resolve()[1]
-    assert ("release-needed", "redis.redis") in {(each.code.value, each.subject) for each in refusals}
 
 
 def test_docker_proxy_is_replaced_by_routes(folder):

@@ -26,7 +26,7 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
 from gitmesh.core.declare import declarations
-from gitmesh.core.model.format_versions import FORMAT_RELEASES
+from gitmesh.core.model.format_versions import FORMAT
 from gitmesh.core.model.remotes import key_roles
 from gitmesh.deploy.run import Controller
 from gitmesh.forge.base import Forge
@@ -184,10 +184,11 @@ def test_dry_run_and_refusals_change_nothing(operator: Operator) -> None:
     assert world.refs() == before and not git(world.mesh, "status", "--porcelain")
 
 
-def test_older_formats_are_refused_with_the_fix(operator: Operator) -> None:
-    operator.world.edit("mesh.yaml", ["gitmesh"], "0.2.0")
+def test_old_mesh_is_refused_before_the_forge_changes(operator: Operator) -> None:
+    operator.start("delphi")
+    operator.world.edit("mesh.yaml", ["gitmesh"], "0.6.0")
     operator.world.commit_push()
-    assert "gitmesh: '0.3.0'" in operator.setup(3)["error"]["message"]
+    assert operator.setup(3)["error"]["command"] == "gitmesh upgrade"
     assert operator.forge.repository() is None
 
 
@@ -318,8 +319,8 @@ def test_upgrade_resumes_and_proposes_one_pull_request(
     operator: Operator, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The node has no SSH server, but already reports this version."""
-    world, old_wheel, new_wheel = operator.world, "gitmesh-0.3.0-py3-none-any.whl", ci_files.WHEEL
-    world.edit("mesh.yaml", ["gitmesh"], "0.3.0")
+    world, old_wheel, new_wheel = operator.world, "gitmesh-0.7.0-py3-none-any.whl", ci_files.WHEEL
+    world.edit("mesh.yaml", ["gitmesh"], "0.7.0")
     operator.start("delphi")
     with monkeypatch.context() as patch:
         patch.setattr(ci_files, "WHEEL", old_wheel)
@@ -356,4 +357,4 @@ def test_upgrade_resumes_and_proposes_one_pull_request(
     for command in ("deploy", "deploy", "pull"):
         operator.on_node("delphi", command)
     result = upgrade(0)
-    assert (result["files"], result["formats"]) == ([], FORMAT_RELEASES[-1])
+    assert (result["files"], result["formats"]) == ([], FORMAT)

@@ -214,26 +214,6 @@ def test_rejected_history_prevents_the_freeze(site: World, mock: MockForge) -> N
     set_up(site, 0)
 
 
-@pytest.mark.system
-def test_older_node_proves_its_access_by_reading_origin(
-    site: World, mock: MockForge, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """0.3.0 does not write to the new mailbox while the new origin has no deployment."""
-    monkeypatch.setattr("gitmesh.host.pull.reporting.node_documents.__version__", "0.3.0")
-    monkeypatch.setattr("gitmesh.host.pull.follow_remotes.send", lambda *_, **__: None)
-    site.edit("mesh.yaml", ["gitmesh"], "0.3.0")
-    start(site, "delphi")
-    set_up(site, 75, f"{mock.url}/acme/mesh")
-    denied = deny(site, site.root("delphi"))
-    deploy_to(site, "delphi")
-    set_up(site, 75)
-    assert not site.refs(MOVED_REF)
-    denied.unlink()
-    on_node(site, "delphi", "pull")
-    done = set_up(site, 75)
-    assert site.refs(MOVED_REF), done.output
-
-
 @pytest.mark.parametrize("role", [STANDBY, CI])
 @pytest.mark.system
 def test_inactive_workflow_does_not_weaken_the_protection(

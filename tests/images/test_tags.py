@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from gitmesh.app.workspace.shipped import shipped_modules
 from gitmesh.catalogue.bundled_images import bundled_images
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.image_versions import is_downgrade
 from gitmesh.images.tags import major_numbers, newest
 from gitmesh.images.update import image_lines, judge_tag, newer_tags
@@ -118,6 +117,6 @@ def test_every_bundled_image_is_within_its_supported_versions() -> None:
 )
 def test_updates_of_bundled_images(container, tag, published, routine, major):
     module, name = container.split(".")
-    (line,) = (each for each in bundled_images(module, V0_4) if each.keys[1] == name)
+    (line,) = (each for each in bundled_images(module, "0.4.0") if each.keys[1] == name)
     line = replace(line, image=f"{line.repository}:{tag}")
     assert newer_tags(line, published.split()) == (routine, major)

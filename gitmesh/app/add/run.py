@@ -45,6 +45,7 @@ from gitmesh.app.waiting.await_service import await_service
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.git_advice import require_current_history, switch_to_main_command
+from gitmesh.app.workspace.old_mesh import require_upgraded
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.expectation import SiteAnswer, SiteProbe
 from gitmesh.core.model.ids import assignment_path, node_of
@@ -131,6 +132,7 @@ def add_service(
         require_real_mesh(request.folder, "add")
     base = _update_clone(request, listener)
     head, tree = open_mesh(request.folder, base.commit), base.open_working_tree()
+    require_upgraded(head)
     if proposed := find_proposed(request, base, head, listener, partial(_image_changes, request, listener)):
         return proposed
     source = source_module(tree, name, request.instance_of)

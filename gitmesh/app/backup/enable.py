@@ -24,6 +24,7 @@ from gitmesh.app.waiting.sync_rounds import Polling
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.git_advice import switch_to_main_command
 from gitmesh.app.workspace.local_git import has_uncommitted
+from gitmesh.app.workspace.old_mesh import require_upgraded
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.expectation import Expectation
 from gitmesh.assess.gaps import GapKind
@@ -86,6 +87,7 @@ def _configures_backups(request: EnableRequest, change: CommittedChange) -> bool
 def _changed_files(
     checkout: Checkout, request: EnableRequest, ask: AskSecret | None
 ) -> dict[str, bytes | None]:
+    require_upgraded(checkout)
     mesh, url = checkout.mesh, request.url
     is_new = mesh.backup is None or mesh.backup.url != url
     for node in mesh.nodes.values():

@@ -42,6 +42,7 @@ from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.waiting.await_restore import await_points, is_running, restore_phase
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.git_advice import not_on_main_error
+from gitmesh.app.workspace.old_mesh import require_upgraded
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.status import MeshStatus
 from gitmesh.core.data.former_copies import possible_copies
@@ -142,6 +143,7 @@ def request_restore(
     status = collect_status(folder, credentials)
     base = prepare_clone(clone, lambda change: _requests_restore(change, name))
     main = open_mesh(folder, base.commit)
+    require_upgraded(main)
     saved = find_restore_subject(main, status, name)
     if on_waiting and options.from_ is None and not saved.changes and awaits_listing(saved, status):
         status, main = await_points(folder, saved.assignment, on_waiting), main.fetched()

@@ -69,6 +69,21 @@ def _refuse_hosted_servers(draft: AssignmentDraft, module: str, node: str) -> No
         raise RefusedError("\n".join(lines))
 
 
+def refuse_new_hosted_servers(checkout: Checkout, module: str, changes: dict[str, bytes | None]) -> None:
+    """Raise RefusedError if a re-import would give an existing service a hosted server that nobody chose."""
+    after = checkout.with_files(_with_placeholder_digests(changes, module))
+    for each in checkout.services_running(module):
+        draft = AssignmentDraft.of(after, each.module, each.node)
+        for name, server, others in () if each.disposable else unchosen_servers(draft, each.id):
+            # `assign --pin` cannot name a requirement that the module does not have yet.
+            if name in _new_requirements(checkout, after, module):
+                raise RefusedError(
+                    f"{server} would keep {each.id}.{name} {NOT_BACKED_UP}\n"
+                    f"to choose a server, add one of these to `pins` in {each.at.file}, then repeat this "
+                    "import" + "".join(f"\n  {name}: {one}" for one in (server, *others))
+                )
+
+
 def _with_placeholder_digests(changes: dict[str, bytes | None], module: str) -> dict[str, bytes | None]:
     """Add dummy digests to unpinned images, or the module would be refused and get no host name."""
     path = f"modules/{module}/module.yaml"

@@ -12,6 +12,7 @@ from gitmesh.app.compose_import.assignments import (
     compare_with_assignments,
     drop_answered_questions,
     note_conflicts,
+    refuse_new_hosted_servers,
     update_assignments,
 )
 from gitmesh.app.compose_import.drafting import draft_for_mesh, existing_module_files, module_changes
@@ -91,6 +92,8 @@ def import_compose(
     offer_plain_settings(draft, arguments)
     if node is not None:
         changes |= assign_to_node(checkout, module, node, draft, changes)
+    if differences:
+        refuse_new_hosted_servers(checkout, module, changes)
     after = checkout.with_files(changes)
     compare_with_assignments(after, module, draft)
     note_conflicts(after, module, draft.ledger)

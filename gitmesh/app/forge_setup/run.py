@@ -43,6 +43,7 @@ from gitmesh.app.workspace.clone_layout import layout_problem
 from gitmesh.app.workspace.git_advice import not_on_main_error
 from gitmesh.app.workspace.local_git import clone_origin_url, git_output, has_uncommitted
 from gitmesh.app.workspace.mesh_forge import reviewed_forge, self_hosting_warning
+from gitmesh.app.workspace.old_mesh import require_upgraded
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.origin import scratch_repo
 from gitmesh.core.model.ids import node_of
@@ -223,6 +224,7 @@ class _Setup(Struct):
         """Return the committed mesh and its controller's node (or ""). Raise if the mesh cannot be set up."""
         folder = self.clone.folder
         checkout = open_mesh(folder, "HEAD")
+        require_upgraded(checkout)
         resolution, refusals = checkout.resolve()
         if refusals:
             raise RefusedError("main does not resolve; nothing was changed", "gitmesh check")

@@ -28,6 +28,7 @@ from gitmesh.core.model.remotes import KeyRole
 from gitmesh.core.resolve.checks.architecture_checks import foreign_postgres_servers
 from gitmesh.host.node.installation import SSH_FILES
 from gitmesh.host.node.interfaces import PRINT_INTERFACES, stable_addresses
+from gitmesh.repo.conversions.old_controllers import reads_network_settings
 from gitmesh.trust.enrolment import Token, enrolment_from_line, fingerprint, next_epoch, open_enrolment
 from gitmesh.trust.errors import VerificationError
 
@@ -110,6 +111,8 @@ def _detect_architecture(host: str) -> str:
 
 def with_network_settings(checkout: Checkout, file: NodeFile, host: str) -> NodeFile:
     """Record the addresses of `host`, replacing those of an earlier machine, and choose its IPv6 setting."""
+    if not reads_network_settings(checkout.mesh):  # an old mesh still takes a new machine or address
+        return file
     try:
         output = ShellStep(host, f"{PRINT_INTERFACES}\n{NETWORK_SURVEY}").run()
     except CommandError:

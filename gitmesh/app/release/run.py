@@ -70,6 +70,7 @@ from gitmesh.app.remote.access import require_real_mesh
 from gitmesh.app.waiting.after_push import preparing_git_host
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.old_mesh import require_upgraded
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.composefile.common.image_defaults import declared_volumes
 from gitmesh.core.model.declaration import registry_of
@@ -102,6 +103,7 @@ def release_source(request: ReleaseRequest, listener: AddListener) -> ReleaseRes
     check_options(request.image_options)
     engine = find_engine(request.engine)
     base, head = _update_clone(clone, request)
+    require_upgraded(head)
     if not is_dry_run():
         remember_mesh(request.source, service.name, service.folder)
     intent = decide_update(request, head) or decide_first_release(request, head, _open_tree(base))

@@ -24,7 +24,6 @@ from gitmesh.app.remove_node.plan import (
     left_behind,
     redundancy_warnings,
     target_conflicts,
-    unenforced_data_refusals,
     with_queues,
 )
 from gitmesh.app.remove_node.removal import Removal
@@ -77,7 +76,6 @@ def preview_loss(removal: Removal, plan: LossPlan, published: PublishedMesh) -> 
         preview.interruptions += dict.fromkeys((*of_revocation, *of_move))
         preview.warnings += _new_machine_warnings(removal, plan)
         preview.warnings += image_problems(plan.before, plan.restored)  # a recovery must go on
-        preview.warnings += unenforced_data_refusals(plan.restored)
     return preview
 
 

@@ -35,6 +35,7 @@ from gitmesh.app.status.published import (
 )
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.old_mesh import require_upgraded
 from gitmesh.assess.hint import lost_node_command, recover_commands
 from gitmesh.core.data.writers import ReportedTransfers
 from gitmesh.core.model.backup import Point
@@ -227,6 +228,7 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
 
     def _removal(self, checkout: Checkout) -> Removal:
         checkout = checkout.fetched()
+        require_upgraded(checkout)
         if open_moves(checkout.record, [self.old]):
             fetch_with_reports(self.clone.folder, None)  # which saves the receipts that no deploy has yet
             checkout = checkout.fetched()

@@ -35,7 +35,6 @@ from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Node, ProviderKind
 from gitmesh.core.model.port_range import format_ports, port_count
-from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import Storage
 from gitmesh.core.plan.availability import Availability
 from gitmesh.core.plan.mesh_plan import plan_mesh
@@ -113,7 +112,6 @@ def preview_removal(removal: Removal) -> RemovalPreview:
     after = removal.with_services_moved()
     preview.conflicts += _move_conflicts(removal, after)
     preview.conflicts += image_problems(removal.checkout, after)
-    preview.warnings += unenforced_data_refusals(after)
     changes = public_changes(removal.checkout.resolve()[0], after.resolve()[0])
     preview.public += describe_public_changes(changes)
     preview.interruptions += _interruptions(removal)
@@ -136,13 +134,6 @@ def preview_removal(removal: Removal) -> RemovalPreview:
         ports = f"{GROUP_PORTS[0]}-{GROUP_PORTS[-1]}"
         preview.warnings.append(f"a firewall on {removal.old} must admit {removal.new} to TCP ports {ports}")
     return preview
-
-
-def unenforced_data_refusals(after: Checkout) -> Iterator[str]:
-    """Yield the moves and restores that only a newer format refuses, such as to another architecture."""
-    for each in after.resolve()[0].warnings:
-        if each.code in (Code.MOVE_UNSAID, Code.RESTORE_REFUSED):
-            yield f"{each.subject}: {each.message}"
 
 
 def image_problems(before: Checkout, after: Checkout) -> Iterator[str]:

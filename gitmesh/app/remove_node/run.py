@@ -37,6 +37,7 @@ from gitmesh.app.remove_node.waits import RemovalWaits
 from gitmesh.app.roles.old_nodes import reconnect_script
 from gitmesh.app.roles.seats import GIT, find_holder
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.old_mesh import require_upgraded
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.hint import abandon_commands
 from gitmesh.trust.succession import PENDING_ROOT_PATH
@@ -72,6 +73,7 @@ class NodeRemoval(RemovalRun, kw_only=True):
 
     def preview(self) -> RemovalPreview:
         removal = Removal.of(open_mesh(self.clone.folder, "HEAD").fetched(), self.old, self.to)
+        require_upgraded(removal.checkout)
         _check_has_target(removal)
         return preview_removal(removal)
 
@@ -109,6 +111,7 @@ class NodeRemoval(RemovalRun, kw_only=True):
 
     def _check_start(self) -> None:
         removal = self._read()
+        require_upgraded(removal.checkout)
         _check_has_target(removal)
         if removal.new and removal.checkout.mesh.nodes[removal.new].state == "revoked":
             raise RefusedError(

@@ -43,6 +43,7 @@ from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output, is_in_sync_with_origin, stage_with_rotations
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
+from gitmesh.app.workspace.old_mesh import require_upgraded
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.hint import new_address_command
 from gitmesh.cli import completers
@@ -163,6 +164,7 @@ def add(
             moved = new_address_command(name)
             click.echo(f"its public address is still {existing.public}; if that has changed: {moved}")
         return
+    require_upgraded(checkout)
     file = draft_node_file(
         checkout, name, host=host, address=address, public=public, ports=ports, labels=labels
     )

@@ -17,6 +17,11 @@ def reads_empty_sections(mesh: Mesh) -> bool:
     return not predates(mesh.gitmesh, "0.2.0")
 
 
+def reads_network_settings(mesh: Mesh) -> bool:
+    """Return whether the controller knows a node's `ipv6` and `interface-addresses`."""
+    return not predates(mesh.gitmesh, "0.4.0")
+
+
 def reads_host_job_grant(mesh: Mesh, record: Record) -> bool:
     """Return whether the controller knows the grant `host-job`. This release makes any first deployment."""
     return record == EMPTY or not predates(mesh.gitmesh, "0.5.0")

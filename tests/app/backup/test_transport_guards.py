@@ -30,7 +30,6 @@ from gitmesh.host.data.drivers.base import TransferError
 from gitmesh.host.node.home import HOME, BusyError
 from gitmesh.trust.documents import NodeState, RunState
 from gitmesh.trust.secret import Secret
-from tests.formats import CURRENT_RELEASE
 
 SHOP, NODE = "shop@athens", Route("root@athens.invalid")
 REQUEST = ExtractRequest(SHOP, "data/note", "abcd", is_listing=False, skip=2)
@@ -225,14 +224,9 @@ def test_a_dump_replaces_only_a_database_that_is_named_unambiguously(name, index
 
 
 @pytest.mark.parametrize("error", [BusyError("busy"), TransferError("damaged")])
-@pytest.mark.parametrize(
-    ("release", "asked", "is_trusted"),
-    [(CURRENT_RELEASE, False, False), (CURRENT_RELEASE, True, True), ("0.3.0", False, True)],
-)
-def test_a_failed_load_is_an_error_and_a_superuser_needs_consent(
-    tmp_path, monkeypatch, error, release, asked, is_trusted
-):
-    declaration = Mock(gitmesh=release, assignments={"postgres@athens": Mock(stopped=False)})
+@pytest.mark.parametrize("asked", [False, True])
+def test_a_failed_load_is_an_error_and_a_superuser_needs_consent(tmp_path, monkeypatch, error, asked):
+    declaration = Mock(assignments={"postgres@athens": Mock(stopped=False)})
     monkeypatch.setattr(restore_dump.access, "local_declaration", lambda _: declaration)
     monkeypatch.setattr("gitmesh.host.data.drivers.database.databases_of", lambda _: DATABASES)
     monkeypatch.setattr("gitmesh.host.data.executor.run_local", load := Mock(side_effect=error))
@@ -241,7 +235,7 @@ def test_a_failed_load_is_an_error_and_a_superuser_needs_consent(
         restore_dump.restore_database(
             tmp_path, SHOP, None, io.BytesIO(), nullcontext(print), trust_dump=asked
         )
-    assert (load.call_args.args[1].as_, load.call_args.args[1].trust_dump) == ("shop_athens", is_trusted)
+    assert (load.call_args.args[1].as_, load.call_args.args[1].trust_dump) == ("shop_athens", asked)
 
 
 def test_a_loaded_dump_is_no_success_until_its_release_jobs_are_requested(monkeypatch):

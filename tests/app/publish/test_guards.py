@@ -13,7 +13,6 @@ from gitmesh.app.publish.last_edit import remember_edit, uncommitted_edit
 from gitmesh.app.publish.publisher import MeshChange, PushFailedError, commit_without_push, publish
 from gitmesh.app.publish.pull_requests import find_proposal
 from gitmesh.app.publish.scratch import CompetingEditError
-from gitmesh.core.model.format_versions import V0_7
 from gitmesh.trust.documents import MOVED_REF
 from tests.app.publish.conditions import PASSWORD, before_next_push, once, protect_main
 from tests.app.publish.team import PULLS, Team, forge_of, open_request
@@ -329,6 +328,6 @@ def test_the_wait_covers_every_service_that_a_commit_may_affect(team):
     allowed = {"mesh.yaml": FILES["mesh.yaml"] + "allow: {drop: [athens]}\n"}
     assert "gitea@athens" in awaited({GITEA: None, **allowed})
     team.commit({GITEA: WORKERS, "mesh.yaml": FILES["mesh.yaml"]})
-    assert awaited({GITEA: FILES[GITEA], "mesh.yaml": with_release(FILES["mesh.yaml"], V0_7)}) == []
+    assert awaited({GITEA: FILES[GITEA], "mesh.yaml": with_release(FILES["mesh.yaml"], "0.7.0")}) == []
     team.commit(BROKEN)
     assert awaited(dict.fromkeys(BROKEN)) == []

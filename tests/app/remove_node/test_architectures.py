@@ -14,7 +14,7 @@ from gitmesh.app.images.updates import assignment_images
 from gitmesh.app.recover import plan as planning
 from gitmesh.app.remove_node import lost_preview
 from gitmesh.app.remove_node.lost_plan import plan_loss
-from gitmesh.app.remove_node.plan import preview_removal, unenforced_data_refusals
+from gitmesh.app.remove_node.plan import preview_removal
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.status.published import fetch_published
 from gitmesh.app.workspace.checkout import open_mesh
@@ -134,10 +134,3 @@ def test_refusal_names_the_place_of_the_image(main, settings, name):
     moved = f"{settings.removeprefix('{}')}as: shop_athens\n".encode()
     after = before.with_files({"assignments/athens/shop.yaml": None, "assignments/sparta/shop.yaml": moved})
     assert image_set_command(before, after, "shop@sparta").split()[3] == name
-
-
-def test_older_format_warns_before_a_removal_copies_postgresql(main):
-    server, older = "assignments/sparta/postgres.yaml", main.files["mesh.yaml"].replace(b"0.8.0", b"0.6.0")
-    moved = main.files[server] + b"as: postgres_sparta\n"
-    after = main.with_files({"mesh.yaml": older, server: None, "assignments/athens/postgres.yaml": moved})
-    assert [each.split(":")[0] for each in unenforced_data_refusals(after)] == ["postgres@athens.data"]

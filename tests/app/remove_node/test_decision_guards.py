@@ -23,7 +23,6 @@ from gitmesh.app.remove_node.plan import DataLoss
 from gitmesh.app.roles.seats import CONTROLLER, GIT, VAULT
 from gitmesh.core.model.backup import BackupReport, BackupStatus, Point
 from gitmesh.trust.documents import RunState
-from tests.formats import CURRENT_FORMAT
 from tests.stubs import stub
 
 OLD, NEW, SHOP = "athens", "sparta", "shop@athens"
@@ -86,19 +85,12 @@ def test_an_unsigned_trust_root_goes_only_into_a_pull_request(monkeypatch, is_un
 
 
 @pytest.mark.parametrize(
-    ("state", "is_lost", "refusals", "formats"),
-    [
-        (node("revoked"), False, [], CURRENT_FORMAT),
-        (node(retired=True), True, [], CURRENT_FORMAT),
-        (node(), False, [Mock()], CURRENT_FORMAT),
-        (node(), True, [], "0.3.0"),
-    ],
+    ("state", "is_lost", "refusals"),
+    [(node("revoked"), False, []), (node(retired=True), True, []), (node(), False, [Mock()])],
 )
-def test_a_removal_is_refused_in_a_state_that_it_would_misread(
-    monkeypatch, state, is_lost, refusals, formats
-):
+def test_a_removal_is_refused_in_a_state_that_it_would_misread(monkeypatch, state, is_lost, refusals):
     stub(monkeypatch, removals, require_node=state)
-    checkout = Mock(resolve=lambda: (Mock(formats=formats), refusals))
+    checkout = Mock(resolve=lambda: (Mock(), refusals))
     with pytest.raises(RefusedError):
         removals.Removal.of(checkout, OLD, NEW, is_lost=is_lost)
 

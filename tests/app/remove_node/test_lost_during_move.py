@@ -227,15 +227,9 @@ def test_server_that_was_leaving_the_lost_node_is_replayed_at_its_destination(si
     assert [[each.split()[1:3] for each in commands] for commands in advice] == [[["node", "remove"]]]
 
 
-@pytest.mark.parametrize("case", ["mount-point", "format-0.6.0"])
-@pytest.mark.system(except_for=["mount-point"])
-def test_old_copy_is_kept_if_its_directory_cannot_be_renamed(site, case):
+def test_old_copy_is_kept_if_its_directory_cannot_be_renamed(site):
     rows = begin_on_athens(site)
-    if case == "mount-point":
-        site.patch.setattr(directory, "is_mount_point", lambda _, location: location == DATA)
-    else:
-        site.world.edit("mesh.yaml", ["gitmesh"], "0.6.0")
-        site.settle()
+    site.patch.setattr(directory, "is_mount_point", lambda _, location: location == DATA)
     # The stand-in server gets its new address only after the move, so a backup until then would fail.
     site.patch.setattr(ApplicationBackup, "due_times", lambda _: {})
     site.move_server("sparta", *VOTED)
@@ -249,7 +243,7 @@ def test_old_copy_is_kept_if_its_directory_cannot_be_renamed(site, case):
     run_printed_repair(site, "sparta")
     assert site.orders() == EVERYTHING and kept_rows(site, "athens") == ["on athens"]
     path = open_mesh(site.world.mesh).record.of("postgres@athens").places["data"]
-    assert (path, rows.exists()) == ((DATA, False) if case == "mount-point" else (f"{DATA}-2", True))
+    assert (path, rows.exists()) == (DATA, False)
 
 
 @pytest.mark.parametrize("ends", [False, True], ids=["stuck", "ending"])

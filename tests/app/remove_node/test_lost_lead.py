@@ -16,7 +16,6 @@ from gitmesh.core.plan.availability import Availability
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.report.plans.summaries import describe_summary, summarise_plan
 from tests.core.replicated import SHOP, accepted, generated_shop, shop_file
-from tests.formats import CURRENT_RELEASE
 from tests.world import World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G14")]
@@ -55,14 +54,12 @@ def test_only_the_password_of_a_private_server_is_internal(edit, is_internal):
     assert internal_secrets(accepted(generated_shop("sparta", edit=edit))) == {*[QUEUE_KEY] * is_internal}
 
 
-@pytest.mark.parametrize(("release", "state"), [("0.5.0", Availability.INTERRUPTED), (CURRENT_RELEASE, None)])
-def test_older_formats_restart_the_new_lead_and_say_so(release, state):
-    """Their fingerprints name the secrets after the lead, so Redis seems to have a new password."""
-    promoted = generated_shop(release=release) | {"assignments/sparta/shop.yaml": shop_file()}
+def test_new_lead_keeps_running():
+    promoted = generated_shop() | {"assignments/sparta/shop.yaml": shop_file()}
     del promoted[SHOP]
-    before = accepted(generated_shop("sparta", release=release))
+    before = accepted(generated_shop("sparta"))
     forecast = plan_mesh(before, accepted(promoted, before.record)).availability.get("shop@sparta")
-    assert (forecast and forecast.state) is state
+    assert (forecast and forecast.state) is None
 
 
 @pytest.fixture(scope="module")

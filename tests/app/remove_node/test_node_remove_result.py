@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh import __version__
 from gitmesh.app.edits.save_edits import write_changes
 from gitmesh.app.remove_node.plan import _move_conflicts
 from gitmesh.app.remove_node.removal import Removal
@@ -15,12 +14,10 @@ from tests.world import World
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G8")]
 
 
-def conflicts(world: World, old: str, new: str, release: str = __version__) -> list[str]:
-    world.edit("mesh.yaml", ["gitmesh"], release)
+def conflicts(world: World, old: str, new: str) -> list[str]:
     world.edit("nodes/sparta.yaml", ["public"], "sparta.example.org")
     world.commit_push()
-    for _ in range(2):  # the second deployment uses the release's formats
-        assert not world.deploy(world.pass_time(1)).refusals
+    assert not world.deploy(world.pass_time(1)).refusals
     removal = Removal.of(open_mesh(world.mesh).fetched(), old, new)
     return list(_move_conflicts(removal, removal.with_services_moved()))
 
@@ -42,8 +39,6 @@ def test_provider_that_would_end_with_the_node_is_a_conflict(world: World) -> No
 
 
 @pytest.mark.rule("G18")
-@pytest.mark.parametrize("release", ["0.4.0", __version__])
-def test_stopped_service_is_a_conflict_only_in_an_older_format(world: World, release: str) -> None:
+def test_stopped_service_is_no_conflict(world: World) -> None:
     world.edit("assignments/athens/gitea.yaml", ["stopped"], True)
-    found = conflicts(world, "athens", "sparta", release)
-    assert ["gitmesh resume gitea --sync" in each for each in found] == [True] * (release == "0.4.0")
+    assert conflicts(world, "athens", "sparta") == []

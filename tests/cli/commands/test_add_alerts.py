@@ -369,12 +369,3 @@ def test_incomplete_destination_is_refused(world):
 
 def test_authority_may_have_comments_in_any_language(network):
     assert trusting(f"# Zürich\n{network.certificate.read_text()}").cert_store_stats()["x509"]
-
-
-def test_older_format_must_be_upgraded_first(mesh):
-    mesh.edit("mesh.yaml", ["gitmesh"], "0.4.0")
-    mesh.commit_push()
-    assert add_json(mesh, "alerts", "--yes", code=3)["error"]["command"] == "gitmesh upgrade"
-    files = bundled_module("alerts") | {"assignments/athens/alerts.yaml": b"grants: [host-job]\n"}
-    refusals = open_mesh(mesh.mesh).with_files(files).resolve()[1]
-    assert (Code.RELEASE_NEEDED, "alerts.jobs.watch") in [(each.code, each.subject) for each in refusals]

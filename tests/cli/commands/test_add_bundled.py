@@ -15,7 +15,6 @@ from gitmesh.catalogue.bundled import release_files, stamped, unstamped
 from gitmesh.catalogue.bundled_images import bundled_images
 from gitmesh.catalogue.vendor import MAX_DIFF_LINES
 from gitmesh.cli.main import cli
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_7
 from gitmesh.trust.secret import Secret
 from tests.catalogue.test_vendor import SCHEMA
 from tests.cli.commands.test_add import add, add_json
@@ -149,16 +148,14 @@ def test_pins_the_index_and_adds_the_missing_database(world, registry):
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("release", ["0.3.0", __version__])
-def test_pins_the_newest_supported_release(world, registry, release):
+def test_pins_the_newest_supported_release(world, registry):
     digests = {tag: registry.push(f"example/blog:{tag}") for tag in ("1.0", "1.2", "1.3", "2.0")}
-    world.edit("mesh.yaml", ["gitmesh"], release)
     prepare(world, registry)
     warnings = add(world, "blog", *ON_ATHENS).stderr
     assert "2.0" in warnings and "gitmesh image outdated blog" in warnings
     module = (world.mesh / "modules/blog/module.yaml").read_text()
     assert f"blog:1.2@{digests['1.2']}" in module
-    assert ("versions:" in module) is (release == __version__)
+    assert "versions:" in module
 
 
 @pytest.mark.real
@@ -292,7 +289,7 @@ def test_assign_copies_a_module_with_digests_offline(world):
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("release", [FIRST_RELEASE, V0_2])
+@pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
 def test_add_updates_the_contracts_of_a_released_mesh(release, registry, tmp_path):
     world = unpack(release, tmp_path / "released")
     assert add_json(world, "blog", *ON_ATHENS, code=3)["error"]["command"] == "gitmesh upgrade"
@@ -336,7 +333,7 @@ def test_update_keeps_the_edits_of_a_released_mesh(release, tmp_path):
 @pytest.mark.real
 @pytest.mark.parametrize("is_reachable", [True, False])
 def test_update_selects_the_tags_of_replaced_images_as_add_does(registry, tmp_path, is_reachable):
-    world, (bundled,) = unpack(V0_2, tmp_path / "released"), bundled_images("postgres", V0_7)
+    world, (bundled,) = unpack("0.2.0", tmp_path / "released"), bundled_images("postgres", "0.7.0")
     upgrade(world)
     newest, _ = (registry.push(f"library/postgres:{tag}") for tag in ("17.90", "18.1"))
     prepare(world, registry if is_reachable else None)
@@ -348,7 +345,7 @@ def test_update_selects_the_tags_of_replaced_images_as_add_does(registry, tmp_pa
 
 
 def test_mesh_on_postgresql_17_stays_on_it(tmp_path):
-    world, (shipped,) = unpack(V0_7, tmp_path / "released"), bundled_images("postgres", V0_7)
+    world, (shipped,) = unpack("0.7.0", tmp_path / "released"), bundled_images("postgres", "0.7.0")
     upgrade(world)
     prepare(world)
     updated = update(world, "--bundled", "--yes")
@@ -356,14 +353,6 @@ def test_mesh_on_postgresql_17_stays_on_it(tmp_path):
     checkout = open_mesh(world.mesh)
     assert checkout.mesh.modules["postgres"].containers["postgres"].image == shipped.image
     assert checkout.record.of("postgres@sparta").versions == {"postgres": "17"}
-
-
-def test_mesh_that_is_not_upgraded_gets_files_that_its_controller_can_read(tmp_path):
-    world, main = unpack("0.1.0", tmp_path / "released"), "modules/mariadb/module.yaml"
-    prepare(world)
-    add(world, "mariadb", *ON_ATHENS)
-    assert (world.mesh / main).read_bytes().startswith(release_files("0.2.0")[main])
-    assert not committed(world).mesh.assignments["mariadb@athens"].auto_use
 
 
 def test_conflict_blocks_the_mesh_until_it_is_resolved(tmp_path):

@@ -5,14 +5,12 @@ from __future__ import annotations
 import pytest
 
 from gitmesh.app.edits.lost_data import plan_lost_services, restore_services
-from gitmesh.app.edits.replica_edits import available_watcher
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.commands import node
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.refusal import Code
 from tests.cli.mesh_setup import gitmesh
-from tests.formats import CURRENT_RELEASE
 from tests.template import bundled_module
 from tests.world import git
 
@@ -83,9 +81,8 @@ def test_only_a_second_node_becomes_the_watcher(world, monkeypatch, is_second, e
     assert placement(open_mesh(world.mesh, "origin/main")) == expected
 
 
-@pytest.mark.parametrize(("release", "jobs"), [("0.5.0", []), (CURRENT_RELEASE, ["watch"])])
-def test_replica_gets_the_job_only_in_the_new_format(world, release, jobs):
-    world.edit("mesh.yaml", ["gitmesh"], release)
+def test_replica_gets_the_job(world):
     checkout = with_alerts(world, "replicas: [delphi]\n")
-    assert [*build_declarations(checkout.resolve()[0])["delphi"].assignments["alerts@delphi"].jobs] == jobs
-    assert bool(available_watcher(checkout, "athens")) == bool(jobs)
+    assert [*build_declarations(checkout.resolve()[0])["delphi"].assignments["alerts@delphi"].jobs] == [
+        "watch"
+    ]

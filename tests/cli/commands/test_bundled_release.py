@@ -1,15 +1,10 @@
 """Which release's bundled modules a mesh gets, and the warning about their superseded images."""
 
 import json
-import shutil
 
 import pytest
 
 from gitmesh import __version__
-from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.shipped import shipped_files
-from gitmesh.catalogue.bundled import origin_of
-from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4
 from tests.cli.mesh_setup import gitmesh
 from tests.years.released import unpack
 
@@ -25,17 +20,10 @@ def assign(world):
     return done.output
 
 
-@pytest.mark.parametrize(("release", "copied"), [(V0_2, V0_2), (V0_3, __version__), (V0_4, __version__)])
-def test_mesh_gets_the_newest_module_that_its_release_can_read(release, copied, tmp_path):
+@pytest.mark.parametrize("release", ["0.2.0", "0.3.0"])
+def test_superseded_image_is_reported_until_it_is_replaced(release, tmp_path):
     world = unpack(release, tmp_path)
-    assert origin_of(shipped_files(open_mesh(world.mesh), "gitea"), GITEA) == copied
-
-
-@pytest.mark.parametrize(("release", "has_copy"), [(V0_2, False), (V0_2, True), (V0_3, True)])
-def test_superseded_image_is_reported_until_it_is_replaced(release, has_copy, tmp_path):
-    world = unpack(release, tmp_path)
-    if not has_copy:
-        shutil.rmtree(world.mesh / "modules/gitea")
+    world.edit("mesh.yaml", ["gitmesh"], __version__)
     output = assign(world)
     assert "1.25.3" in output and UPDATE in output
     own_image = f"docker.io/gitea/gitea:1.25.99-rootless@sha256:{'b' * 64}"
@@ -65,7 +53,7 @@ def test_status_and_catalogue_update_name_an_override_that_hides_a_newer_image(w
 
 
 def test_update_is_summarised_unless_verbose(tmp_path):
-    world = unpack(V0_4, tmp_path)
+    world = unpack("0.4.0", tmp_path)
     world.edit("mesh.yaml", ["gitmesh"], __version__)
     world.commit_push()
     assert not world.deploy().refusals

@@ -1,7 +1,5 @@
 """New services get a connection limit, which `set` changes, `check` validates and `plan` shows."""
 
-from pathlib import Path
-
 import pytest
 
 from gitmesh.app.checks.unused_settings import unused_setting_warnings
@@ -88,15 +86,6 @@ def test_invalid_limits_are_refused(world):
     for value in (0, "many", True):
         world.edit("assignments/athens/miniflux.yaml", ["values", KEY], value)
         assert [each.code for each in resolved().refusals] == [Code.VALUE_TYPE]
-
-
-def test_older_formats_have_no_limits(world):
-    world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
-    run("assign miniflux delphi --set web.name=news.example.org")
-    assert KEY not in Path("assignments/delphi/miniflux.yaml").read_text()
-    world.edit("assignments/athens/miniflux.yaml", ["values", KEY], 30)
-    refused = {each.subject: each.code for each in resolved().refusals}
-    assert refused[f"miniflux@athens.{KEY}"] is Code.RELEASE_NEEDED
 
 
 def test_a_limit_that_the_server_cannot_reach_is_a_warning(world):

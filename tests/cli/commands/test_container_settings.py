@@ -5,7 +5,6 @@ import json
 import pytest
 from click.testing import CliRunner
 
-from gitmesh import __version__
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.main import cli
 from gitmesh.core.declare.declarations import build_declarations
@@ -194,33 +193,11 @@ def test_secret_variable_reaches_the_node_literally(world):
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(
-    ("release", "value"),
-    [
-        ("0.3.0", "ab$cd"),
-        ("0.4.0", "two\nlines"),
-        (__version__, "two\nlines\a"),
-        pytest.param(__version__, "a" * 65532, id="long"),
-    ],
-)
-def test_secret_that_a_node_could_not_pass_is_offered_a_file(world, release, value):
-    world.edit("mesh.yaml", ["gitmesh"], release)
+@pytest.mark.parametrize("value", ["two\nlines\a", pytest.param("a" * 65532, id="long")])
+def test_secret_that_a_node_could_not_pass_is_offered_a_file(world, value):
     refused = set_secret(world, "env.KEY", value)
     assert refused.exit_code == 3 and "env.KEY_FILE" in refused.output
-    assert ("gitmesh: '0.4.0'" in refused.output) == (release == "0.3.0")
     assert set_secret(world, "env.KEY_FILE", value).exit_code == 0
-
-
-@pytest.mark.integration
-def test_secret_is_accepted_once_the_mesh_names_this_release(world):
-    world.edit("mesh.yaml", ["gitmesh"], "0.3.0")
-    world.commit_push()
-    world.deploy()
-    git(world.mesh, "fetch", "-q")
-    assert set_secret(world, "env.KEY", "ab$cd").exit_code == 3
-    world.edit("mesh.yaml", ["gitmesh"], __version__)
-    world.commit_push()
-    assert set_secret(world, "env.KEY", "ab$cd").exit_code == 0
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.backup.restic import Repository
 from gitmesh.host.backup.state import BackupTask
 from gitmesh.host.backup.wal.server import release_all_slots
-from gitmesh.host.backup.wal.state import load_target, uploaded_servers
+from gitmesh.host.backup.wal.state import uploaded_servers
 from gitmesh.host.node.data_lock import FENCES
 from gitmesh.host.pull.backups import log_uploaders
 from gitmesh.host.pull.backups.log_backup import LogBackup
@@ -102,16 +102,6 @@ def site(tmp_path, monkeypatch):
         world.edit("mesh.yaml", ["backup", "continuous"], "7d")
         site.change()
         yield site
-
-
-@pytest.mark.parametrize(("release", "may_split"), [("0.6.0", False), ("0.7.0", True)])
-def test_segments_are_split_only_in_a_format_whose_nodes_can_join_them(site, release, may_split):
-    site.world.edit("mesh.yaml", ["gitmesh"], release)
-    site.change()
-    site.world.edit("mesh.yaml", ["backup", "continuous"], "8d")  # a format applies from the next deployment
-    site.change()
-    with RootDir(site.world.root("athens")) as root:
-        assert [load_target(root, each).may_split for each in uploaded_servers(root)] == [may_split]
 
 
 def test_the_report_changes_only_with_the_state_and_disabling_leaves_nothing(site, monkeypatch):

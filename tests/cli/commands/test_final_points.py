@@ -14,13 +14,11 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.core.model.backup import dump_login
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.host.adapters.mariadb import MariaDB
 from gitmesh.host.adapters.mariadb_session import MariadbSession
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.state import BackupTask
-from gitmesh.host.data.drivers.postgres_load import TRUST_SUFFIX
 from gitmesh.host.pull.backups.mesh_backup import MeshBackup
 from tests.cli.commands import backup_setup
 from tests.cli.commands.backup_setup import APP, DATA, backup, declared, deploy, gitmesh
@@ -283,14 +281,6 @@ def fail_to_restore_superuser_objects(site):
     assert any(Reason.TRANSFER_FAILED in site.pull("athens", "sparta") for _ in range(10))
     site.pull("sparta", "athens", after=120)
     return at, gitmesh(world, "status").stdout
-
-
-def test_older_format_is_not_offered_an_option_that_it_refuses(site):
-    site.world.edit("mesh.yaml", ["gitmesh"], V0_4)
-    deploy(site.world)
-    site.pull("delphi", "sparta", "athens")
-    _, status = fail_to_restore_superuser_objects(site)
-    assert IDENTITY + TRUST_SUFFIX in status and "gitmesh restore" not in status
 
 
 def test_point_with_superuser_objects_needs_consent(site):

@@ -27,7 +27,6 @@ from gitmesh.trust.secret import Secret
 from gitmesh.vault.handed_secrets import open_handed
 from gitmesh.vault.sops import SopsReadError
 from tests.cli.small_mesh import write_mesh
-from tests.formats import CURRENT_RELEASE
 from tests.plain_sops import plain_sops
 from tests.vault.helpers import unseal, versions
 from tests.world import DATABASE, DAY, World, encoded_forms, git_object_bytes
@@ -417,8 +416,7 @@ provides: {relayed: {serves: {key: '${key:value}'}}}
 
 
 @pytest.mark.rule("C4")
-@pytest.mark.parametrize(("release", "unfit_for_env"), [(CURRENT_RELEASE, ""), ("0.3.0", "$'\\")])
-def test_value_unfit_for_consumer_file_format_is_refused(world: World, release, unfit_for_env) -> None:
+def test_value_unfit_for_consumer_file_format_is_refused(world: World) -> None:
     """This also applies if another secret is missing, or a consumer reads its provider's secret."""
     contract = "contract: relayed\nfields: {key: {type: string, secret: true}}\n"
     write_mesh(
@@ -433,10 +431,8 @@ def test_value_unfit_for_consumer_file_format_is_refused(world: World, release, 
     world.edit(gitea, ["requires", "relay"], {"module": "relayed"})
     world.edit(gitea, ["containers", "gitea", "env-file"], {"reason": "r", "env": {"A": "${internal:value}"}})
     world.edit(gitea, ["containers", "gitea", "files", "/a.ini"], {"ini": {"s": {"b": "${relay:key}"}}})
-    world.edit("mesh.yaml", ["gitmesh"], release)
-    for name, end in (*((TOKEN, each) for each in unfit_for_env), ("relay@sparta.key", " #")):
-        done = hand(world, name, said=VALUE + end)
-        assert done.exit_code == 3 and gitea in done.output and "GMCANARY" not in done.output
+    done = hand(world, "relay@sparta.key", said=f"{VALUE} #")
+    assert done.exit_code == 3 and gitea in done.output and "GMCANARY" not in done.output
     assert not (world.mesh / "handed").exists()
     assert hand(world, "relay@sparta.key", said=f"{VALUE}$").exit_code == 0
 

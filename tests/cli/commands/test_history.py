@@ -143,16 +143,6 @@ def test_rollback_warns_only_about_migrations_that_may_have_run(world, has_job):
 
 
 @pytest.mark.system
-def test_older_formats_show_only_the_current_outcome(world):
-    world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
-    release(world, 4)
-    assert columns(history(world, "web"), "outcome") == [("healthy",)]
-    release(world, 5, "bad")
-    assert columns(history(world, "web"), "outcome") == [("failed",), ("unknown",)]
-    assert versions(world) == ("v5", None, "v5", "previous (v5 rejected)")
-
-
-@pytest.mark.system
 def test_history_follows_a_service_until_its_removal(world):
     release(world, 1)
     bad = release(world, 2, "bad")

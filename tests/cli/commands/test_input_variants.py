@@ -16,17 +16,15 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.catalogue.bundled import release_files
 from gitmesh.cli.commands.set import _parse_pairs, set_value
 from gitmesh.composefile.read.dotenv import read_variables
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.refusal import Code
 from gitmesh.images.registry import MissingImageError, RegistryError
 from gitmesh.images.update import ImageUpdate
-from gitmesh.repo.load.commit import load
 from gitmesh.repo.load.mesh_file import check_mesh_file
 from gitmesh.trust.secret import Secret
 from tests.cli.small_mesh import write_mesh
 from tests.core.resolve.test_crossings import HANDED
 from tests.core.resolve.test_previews import FILES, MODULE, PREVIEW, STAGE, edited, previews, resolved
-from tests.formats import CURRENT_RELEASE, with_release
+from tests.formats import CURRENT_RELEASE
 from tests.template import bundled_module
 
 DIGEST = f"sha256:{'a' * 64}"
@@ -182,25 +180,6 @@ def test_preview_memory_takes_the_sizes_of_limits(size, read):
     assert resolved(changes, refused=() if read else [Code.SCHEMA]).mesh.previews.memory == (read or "512m")
 
 
-@pytest.mark.parametrize(
-    ("path", "text", "is_new"),
-    [
-        (STAGE, "outbound: none", True),
-        (STAGE, "outbound: any", True),
-        (STAGE, "outbound: []", False),
-        ("spreads/shop.yaml", "label: unused\noutbound: none", True),
-        ("mesh.yaml", "previews: {memory: 512MB}", True),
-        ("mesh.yaml", "previews: {memory: 268435456}", True),
-        ("mesh.yaml", "previews: {memory: 2g}", False),
-    ],
-)
-def test_new_spellings_wait_for_the_upgrade(path, text, is_new):
-    files = FILES | {path: f"{FILES.get(path, '')}{text}\n"}
-    files["mesh.yaml"] = with_release(files["mesh.yaml"], V0_4)
-    refusals = load({name: each.encode() for name, each in files.items()})[1]
-    assert [each.at.file for each in refusals if each.code is Code.RELEASE_NEEDED] == [path] * is_new
-
-
 @pytest.mark.parametrize(("value", "warns"), [("=1", True), ("1=", False)])
 def test_set_keeps_a_leading_equals_sign_but_warns(capsys, value, warns):
     words = set_value.make_context("set", ["shop", "env.A", value]).params["words"]
@@ -208,12 +187,9 @@ def test_set_keeps_a_leading_equals_sign_but_warns(capsys, value, warns):
     assert bool(capsys.readouterr().err) == warns
 
 
-@pytest.mark.parametrize(
-    ("release", "lifetime", "is_refused"),
-    [(CURRENT_RELEASE, "9999999d", True), (CURRENT_RELEASE, "999999d", False), ("0.4.0", "9999999d", False)],
-)
-def test_lifetime_beyond_the_calendar(release, lifetime, is_refused):
-    refusals = check_mesh_file({"gitmesh": release, "previews": {"lifetime": lifetime}})
+@pytest.mark.parametrize(("lifetime", "is_refused"), [("9999999d", True), ("999999d", False)])
+def test_lifetime_beyond_the_calendar(lifetime, is_refused):
+    refusals = check_mesh_file({"gitmesh": CURRENT_RELEASE, "previews": {"lifetime": lifetime}})
     assert any(each.at.keys == ("previews", "lifetime") for each in refusals) == is_refused
 
 

@@ -10,8 +10,6 @@ import pytest
 from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.nodes.remote_enrol import with_network_settings
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.core.model.format_versions import V0_3
-from gitmesh.core.model.refusal import Code
 from gitmesh.host.node.firewall import SAVED_RULES, Traffic
 from tests.cli.commands.test_start import HOST, Laptop, laptop
 from tests.formats import CURRENT_RELEASE
@@ -39,7 +37,7 @@ def mesh_with(laptop: Laptop, release: str, node_lines: str) -> Checkout:
     [
         pytest.param(CURRENT_RELEASE, "", True, True, id="new node"),
         pytest.param(CURRENT_RELEASE, "", False, None, id="new node without IPv6"),
-        pytest.param(V0_3, "", True, None, id="old format"),
+        pytest.param("0.3.0", "", True, None, id="old controller"),
         pytest.param(CURRENT_RELEASE, "ipv6: false\n", True, False, id="declined"),
         pytest.param(CURRENT_RELEASE, KEYS, True, None, id="replacement opens nothing"),
         pytest.param(CURRENT_RELEASE, f"{KEYS}ipv6: true\n", True, True, id="replacement with IPv6"),
@@ -53,12 +51,6 @@ def test_enrolment_follows_the_machine(
     (laptop.ssh / "says").write_text(f"Welcome\nipv6 {ADDRESS}\n" if has_ipv6 else "Welcome\n")
     file = with_network_settings(checkout, NodeFile("delphi", checkout.files[NODE]), HOST)
     assert file.check(checkout).mesh.nodes["delphi"].ipv6 is setting
-
-
-@pytest.mark.parametrize(("release", "codes"), [(V0_3, [Code.RELEASE_NEEDED]), (CURRENT_RELEASE, [])])
-def test_ipv6_needs_its_format(laptop: Laptop, release: str, codes: list[Code]) -> None:
-    _, refusals = mesh_with(laptop, release, "ipv6: true\n").resolve()
-    assert [each.code for each in refusals] == codes
 
 
 @pytest.mark.parametrize(
@@ -101,7 +93,7 @@ def test_hidden_machine_needs_an_aaaa_record(laptop: Laptop, public: str, facts:
     [
         (CURRENT_RELEASE, "", (ADDRESS,)),
         (CURRENT_RELEASE, f"{KEYS}interface-addresses: ['{OTHER}']\n", (ADDRESS,)),
-        (V0_3, "", None),
+        ("0.3.0", "", None),
     ],
 )
 def test_enrolment_records_the_addresses(

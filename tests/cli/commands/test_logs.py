@@ -133,13 +133,6 @@ def test_log_that_is_off_is_an_error(world):
     assert (done.exit_code, json.loads(done.stdout)["error"]["command"]) == (1, "gitmesh sync --commit")
 
 
-@pytest.mark.parametrize(("release", "code"), [("0.4.0", 1), ("0.5.0", 2)])
-def test_older_node_is_told_from_a_mistake(tmp_path, monkeypatch, release, code):
-    fake_node(tmp_path, monkeypatch, f'[ "$1" = --version ] && exec echo gitmesh {release}; exit 2')
-    done = gitmesh("logs", "gitea", "--grep", "x", "--on", "athens")
-    assert (done.exit_code, "gitmesh upgrade" in done.stderr) == (code, code == 1)
-
-
 @pytest.fixture
 def journal(tmp_path, monkeypatch):
     """Start a journald of its own, and yield a function that logs messages and returns when they arrived."""

@@ -12,7 +12,6 @@ import jsonschema
 import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put, with_headings
 from tests.cli.commands.test_merges import commit, merge_commands, run
@@ -162,9 +161,7 @@ def test_file_without_headings_can_conflict(mesh: Path) -> None:
 
 
 def test_a_mesh_of_the_first_release_gets_no_empty_section(mesh: Path) -> None:
-    (mesh / "mesh.yaml").write_text(
-        with_release(FILES["mesh.yaml"], FIRST_RELEASE) + "seats: {forge: null}\n"
-    )
+    (mesh / "mesh.yaml").write_text(with_release(FILES["mesh.yaml"], "0.1.0") + "seats: {forge: null}\n")
     run(mesh, BEGIN)
     assert None not in read("", (mesh / FILE).read_bytes())[0].values()
 

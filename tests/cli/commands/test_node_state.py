@@ -185,12 +185,10 @@ def replace_machine(world: World, name: str) -> Path:
 
 
 @pytest.mark.rule("G8")
-@pytest.mark.parametrize(("release", "arch"), [("0.7.0", platform.machine()), ("0.6.0", "riscv64")])
-def test_enrolment_states_the_new_machines_architecture(world: World, release, arch) -> None:
-    world.edit("mesh.yaml", ["gitmesh"], release)
+def test_enrolment_states_the_new_machines_architecture(world: World) -> None:
     world.edit("nodes/athens.yaml", ["machine"], {"arch": "riscv64", "cpus": 2})
     replace_machine(world, "athens")
-    assert read_yaml(world, "nodes/athens.yaml")["machine"] == {"cpus": 2, "arch": arch}
+    assert read_yaml(world, "nodes/athens.yaml")["machine"] == {"cpus": 2, "arch": platform.machine()}
 
 
 @pytest.mark.rule("G14", "C7")

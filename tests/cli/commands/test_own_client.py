@@ -79,9 +79,6 @@ def test_invalid_clients_are_refused(world, monkeypatch):
     assert "hunter2" not in CliRunner().invoke(cli, ["check"]).output
     world.edit(APP, ["values", "sso.client-id"], "news")
     assert refusals() == {Code.HANDED_MISSING}
-    world.edit("mesh.yaml", ["gitmesh"], "0.3.0")
-    found = resolve(open_mesh(None).mesh, Record()).refusals
-    assert {each.subject: each.code for each in found}["miniflux@athens.sso.client-id"] is Code.RELEASE_NEEDED
 
 
 def test_bundled_provider_takes_no_own_client(world, monkeypatch):

@@ -5,6 +5,7 @@ import shlex
 
 import pytest
 
+from gitmesh import __version__
 from gitmesh.app.backup.restored_images import image_resets
 from gitmesh.app.edits.assignment_draft import AssignmentDraft
 from gitmesh.app.edits.restore_request import next_request, put_restore_request, reset_images, saved_data
@@ -12,7 +13,6 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.catalogue.bundled import contracts_of, files_of, module_path, release_files, stamped
 from gitmesh.catalogue.bundled_images import bundled_images
 from gitmesh.core.model.backup import Point
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.resolve.upgrade_attempts import upgrade_images
 from gitmesh.core.resolve.upgrades import image_data_versions
@@ -43,15 +43,16 @@ INSTANCE = "module: umami\nvalues: {web.name: visits.example.org}\npins: {databa
 @pytest.fixture
 def world(tmp_path):
     """A mesh that has deployed these modules of 0.4.0, and a registry with the new images."""
-    made, released = unpack(V0_4, tmp_path / "released", BACKUPS), release_files(V0_4)
+    made, released = unpack("0.4.0", tmp_path / "released", BACKUPS), release_files("0.4.0")
     with serving(tmp_path) as registry:
+        made.edit("mesh.yaml", ["gitmesh"], __version__)
         mirror = {"mirror": registry.address}
         made.edit("mesh.yaml", ["registries"], {"docker.io": mirror, "ghcr.io": mirror})
         for name in OLD_VERSIONS:
             main = module_path(name)
             files = files_of(released, main) | {path: released[path] for path in contracts_of(released, main)}
             files[main] = re.sub(rb"(?m)^    image: [^@\s]+$", rb"\g<0>@sha256:" + b"5a" * 32, files[main])
-            for path, blob in stamped(files, V0_4).items():
+            for path, blob in stamped(files, "0.4.0").items():
                 made.write(path, blob.decode())
             pins = "pins: {database: postgres@sparta}\n" if b"postgres-database" in files[main] else ""
             made.write(f"assignments/athens/{name}.yaml", f"values: {{web.name: {name}.example.org}}\n{pins}")

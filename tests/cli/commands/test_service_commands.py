@@ -140,12 +140,11 @@ def test_arguments_are_forwarded_intact_over_ssh(
     assert (tmp_path / "said").read_text().splitlines() == [host, *shlex.split(there)]
 
 
-@pytest.mark.parametrize(("release", "code"), [("0.5.0", 7), ("0.4.0", 1)])
-def test_stop_first_is_forwarded_only_to_a_node_that_knows_it(tmp_path, monkeypatch, release, code) -> None:
+def test_stop_first_is_forwarded(tmp_path, monkeypatch) -> None:
     programs = {
         "ssh": 'for last; do :; done; exec sh -c "$last"',
         "sudo": '[ "$1" = -n ] && shift; exec "$@"',
-        "gitmesh": f'case "$*" in --version) echo gitmesh {release};; *--stop-first*) exit 7; esac',
+        "gitmesh": 'case "$*" in *--stop-first*) exit 7; esac',
     }
     for name, text in programs.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
@@ -153,7 +152,7 @@ def test_stop_first_is_forwarded_only_to_a_node_that_knows_it(tmp_path, monkeypa
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     monkeypatch.setattr("gitmesh.app.remote.ssh.sharing_options", lambda _: ())
     done = gitmesh("restart", "gitea", "--stop-first", "--on", "athens")
-    assert done.exit_code == code and ("gitmesh upgrade" in done.stderr) == (code == 1)
+    assert done.exit_code == 7
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,6 @@ from unittest.mock import Mock
 import pytest
 from click.testing import CliRunner
 
-from gitmesh.app.edits.assignment_edits import set_values
 from gitmesh.app.keys.development_values import production_warnings
 from gitmesh.app.workspace import checkout
 from gitmesh.app.workspace.arguments import parse_value
@@ -18,7 +17,6 @@ from gitmesh.host.node.state import StateStore
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import file_contents, gitmesh
 from tests.cli.small_mesh import write_mesh
-from tests.formats import CURRENT_RELEASE
 
 APP = """\
 module: app
@@ -303,7 +301,7 @@ def test_secrets_reach_the_node_and_a_second_load_restarts_nothing(world, monkey
 
 @pytest.mark.integration
 @pytest.mark.in_process_git
-def test_several_lines_reach_their_own_variable_after_an_upgrade(world, monkeypatch):
+def test_several_lines_reach_their_own_variable(world, monkeypatch):
     monkeypatch.setattr("time.time", lambda: float(world.now))
 
     def deploy():
@@ -314,12 +312,9 @@ def test_several_lines_reach_their_own_variable_after_an_upgrade(world, monkeypa
         files = (world.root("athens") / "run/gitmesh").rglob("*.variable.*")
         return {each.suffix: each.read_text() for each in files}
 
-    world.edit("mesh.yaml", ["gitmesh"], "0.5.0")
-    assert "warning: OLD" in load(world.mesh, "gitea", f'OLD="{KEY}"\n').output
-    many = {"secret": "gitea-athens-old-file", "lines": "many"}
-    edit = set_values(open_mesh(world.mesh), "gitea@athens", {"env.NEW": many})
-    assert [each.code for each in edit.checkout.with_files(edit.changes).resolve()[1]] == ["value-type"]
-    world.edit("mesh.yaml", ["gitmesh"], CURRENT_RELEASE)
+    # An earlier release could pass several lines only in a file.
+    words = ["set", "gitea", "env.OLD_FILE", "--secret", f"--repo={world.mesh}"]
+    assert CliRunner().invoke(cli, words, input=KEY).exit_code == 0
     assert not deploy()
 
     assert load(world.mesh, "gitea", f'OLD="{KEY}"\nNEW="{KEY}"\nBELL="a\\nb\\a"\n').exit_code == 0

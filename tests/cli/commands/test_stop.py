@@ -154,14 +154,6 @@ def test_provider_stops_and_resumes_with_its_dependants(world: World) -> None:
     assert not git(world.mesh, "diff", "HEAD~")
 
 
-def test_move_of_a_stopped_service_is_refused_in_an_older_format(world: World) -> None:
-    world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
-    deploy(world, "stop", "gitea")
-    refused = run(world, "move", "gitea", "sparta", code=3)
-    assert not git(world.mesh, "status", "-s")
-    assert hint(refused) == ["resume", "gitea@athens", "--sync"]
-
-
 def test_stopped_service_without_data_can_move(web: World) -> None:
     deploy(web, "stop", "web")
     deploy(web, "move", "web", "sparta")
@@ -178,11 +170,6 @@ def test_services_that_deployments_need_cannot_be_stopped(world: World) -> None:
     world.edit("mesh.yaml", ["mailbox"], "https://git.example.org/ops/mailbox.git")
     for name in ("gitmesh-vault", "gitea", "caddy"):
         assert hint(run(world, "stop", name, code=3)) == ["explain", "service-stopped"]
-
-
-def test_older_format_refuses_a_stop(world: World) -> None:
-    world.edit("mesh.yaml", ["gitmesh"], "0.3.0")
-    assert hint(run(world, "stop", "gitea", code=3)) == ["upgrade"]
 
 
 def test_resume_returns_a_service_to_its_spread(web: World) -> None:

@@ -19,7 +19,6 @@ from gitmesh.assets import asset
 from gitmesh.cli.main import cli
 from tests.cli.mesh_setup import gitmesh
 from tests.deploy.fleet import ProcessRuntime, running_processes
-from tests.formats import CURRENT_RELEASE
 from tests.real import PROJECT
 from tests.world import World, git
 
@@ -186,9 +185,8 @@ def test_clone_has_the_new_record_afterwards(mesh: World) -> None:
     assert git(mesh.mesh, "rev-parse", "origin/deploy") == git(mesh.bare, "rev-parse", "deploy")
 
 
-@pytest.mark.parametrize("release", ["0.3.0", CURRENT_RELEASE])
 @pytest.mark.system
-def test_edited_tag_is_reported_until_the_digest_changes(mesh: World, release: str) -> None:
+def test_edited_tag_is_reported_until_the_digest_changes(mesh: World) -> None:
     def warns(*command: str) -> bool:
         done = gitmesh(*command, "--repo", mesh.mesh)
         assert done.exit_code == 0, done.output
@@ -204,7 +202,6 @@ def test_edited_tag_is_reported_until_the_digest_changes(mesh: World, release: s
 
     outdated_clone, site = mesh.folder / "clone", mesh.folder / "site"
     git(mesh.folder, "clone", "-q", "-b", "main", mesh.origin, str(outdated_clone))
-    mesh.edit("mesh.yaml", ["gitmesh"], release)
     write_image("1.77.3", "b")
     mesh.commit_push()
     mesh.deploy()

@@ -7,7 +7,6 @@ from gitmesh.app.images.bundled import copy_module, prepare_bundled_update
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.catalogue.bundled import files_of, module_path, release_files, stamped
 from gitmesh.catalogue.bundled_images import bundled_images
-from gitmesh.core.model.format_versions import V0_6
 from tests.images.local_registry import serving
 
 pytestmark = [pytest.mark.integration, pytest.mark.real]
@@ -16,7 +15,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.real]
 @pytest.mark.parametrize("name", ["mediawiki", "synapse"])
 @pytest.mark.system
 def test_a_later_release_replaces_a_bundled_tag_that_does_not_exist(world, tmp_path, name):
-    (bundled,), (old,), main = bundled_images(name), bundled_images(name, V0_6), module_path(name)
+    (bundled,), (old,), main = bundled_images(name), bundled_images(name, "0.6.0"), module_path(name)
     with serving(tmp_path) as registry:
         later = f"{bundled.image}0"
         pinned = f"{later}@{registry.push(later.partition('/')[2])}".encode()
@@ -25,7 +24,7 @@ def test_a_later_release_replaces_a_bundled_tag_that_does_not_exist(world, tmp_p
         copied = copy_module(open_mesh(world.mesh), name, print).changes
         assert pinned in copied[main]
 
-        for path, blob in {**copied, **stamped(files_of(release_files(V0_6), main), V0_6)}.items():
+        for path, blob in {**copied, **stamped(files_of(release_files("0.6.0"), main), "0.6.0")}.items():
             world.write(path, blob.decode().replace(old.image, f"{old.image}@sha256:{'a' * 64}"))
         unused = prepare_bundled_update(open_mesh(world.mesh), name, truncate=True)
         assert pinned in unused.changes[main]

@@ -1,36 +1,31 @@
 """Compose's `order: start-first` is imported only where the mesh accepts it."""
 
 import pytest
-from msgspec.structs import replace
 
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.read.load import load
-from gitmesh.core.model.format_versions import V0_3
 from tests.composefile.drafts import AnyImageRegistry, compose_text, ledger_messages, template_mesh
-from tests.formats import CURRENT_RELEASE
 
 HEALTH = "healthcheck: {test: [CMD, check]}"
 
 
 @pytest.mark.parametrize(
-    ("keys", "release", "is_imported"),
+    ("keys", "is_imported"),
     [
-        (HEALTH, CURRENT_RELEASE, True),
+        (HEALTH, True),
         (
             f"{HEALTH}, volumes: ['data:/data:ro'], environment: {{SECRET_KEY: tulip-4711}}",
-            CURRENT_RELEASE,
             True,
         ),
-        (f"{HEALTH}, volumes: ['data:/data']", CURRENT_RELEASE, False),
-        ("network_mode: host", CURRENT_RELEASE, False),
-        (HEALTH, V0_3, False),
+        (f"{HEALTH}, volumes: ['data:/data']", False),
+        ("network_mode: host", False),
     ],
 )
-def test_start_first(folder, keys, release, is_imported):
+def test_start_first(folder, keys, is_imported):
     file = folder / "compose.yaml"
     file.write_text(compose_text(f"{keys}, deploy: {{update_config: {{order: start-first}}}}"))
-    mesh = replace(template_mesh().mesh, gitmesh=release)
+    mesh = template_mesh().mesh
     draft = draft_module(load([file]), "app", mesh, images=AnyImageRegistry())
     assert ("update" in draft.module["containers"]["web"]) == is_imported
     assert ("web.deploy" in ledger_messages(draft, Disposition.TAKEN)) == is_imported
@@ -50,20 +45,19 @@ volumes: {{data: {{}}}}
 
 
 @pytest.mark.parametrize(
-    ("text", "release", "schedule"),
+    ("text", "schedule"),
     [
-        (MIGRATED, CURRENT_RELEASE, "release"),
-        (MIGRATED, V0_3, "init"),
-        (MIGRATED.replace("start-first", "stop-first"), CURRENT_RELEASE, "init"),
-        (MIGRATED.replace(HEALTH, "network_mode: host"), CURRENT_RELEASE, "init"),
-        (MIGRATED.replace("head", "head, volumes: ['data:/data']"), CURRENT_RELEASE, "init"),
+        (MIGRATED, "release"),
+        (MIGRATED.replace("start-first", "stop-first"), "init"),
+        (MIGRATED.replace(HEALTH, "network_mode: host"), "init"),
+        (MIGRATED.replace("head", "head, volumes: ['data:/data']"), "init"),
     ],
-    ids=["safe", "old-format", "stop-first", "unsafe-container", "job-writes-files"],
+    ids=["safe", "stop-first", "unsafe-container", "job-writes-files"],
 )
-def test_migration_becomes_a_release_job_only_to_allow_start_first(folder, text, release, schedule):
+def test_migration_becomes_a_release_job_only_to_allow_start_first(folder, text, schedule):
     file = folder / "compose.yaml"
     file.write_text(text)
-    mesh = replace(template_mesh().mesh, gitmesh=release)
+    mesh = template_mesh().mesh
     module = draft_module(load([file]), "app", mesh, images=AnyImageRegistry()).module
     assert module["jobs"]["migrate"]["at"] == schedule
     assert ("update" in module["containers"]["web"]) == (schedule == "release")
