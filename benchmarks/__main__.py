@@ -28,7 +28,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--nodes", type=int, nargs="+", default=[100], help="mesh sizes (default: 100)")
     parser.add_argument("--only", nargs="+", choices=OPERATIONS, default=[*OPERATIONS], help="groups to run")
     parser.add_argument("--peers", nargs="+", choices=PEERS, default=[], help="tools to compare with `check`")
-    parser.add_argument("--beside", metavar="REVISION", help="compare with this commit (0.4.0 or later)")
+    parser.add_argument("--beside", metavar="REVISION", help="compare with this commit (0.7.0 or later)")
     options = parser.parse_args()
     if missing := [each for each in options.peers if not shutil.which(each)]:
         parser.error(f"{', '.join(missing)} is not on PATH; see benchmarks/README.md")

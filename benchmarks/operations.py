@@ -136,7 +136,7 @@ def _run_in_turn(
         try:
             for label, figure in zip(labels, scenario(HubMesh(project, folder / project.name)), strict=True):
                 rows[label][name] = figure
-        except BenchmarkError as error:  # older versions fail in large meshes
+        except BenchmarkError as error:  # a failure of one version must not lose the other's figures
             for row in rows.values():
                 row.setdefault(name, str(error))
     yield from rows.items()

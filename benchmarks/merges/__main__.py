@@ -36,14 +36,14 @@ _REST_SECONDS = 300
 
 def parse_arguments() -> argparse.Namespace:
     program = "python -m benchmarks.merges"
-    example = f"Example: {program} --beside e22999d12 --timeline build/timelines"
+    example = f"Example: {program} --beside e445845a2 --timeline build/timelines"
     parser = argparse.ArgumentParser(prog=program, description=__doc__, epilog=example)
     parser.add_argument("--cases", nargs="+", choices=CASES, default=[*CASES], help="default: all")
     parser.add_argument(
         "--runs", type=int, default=7, help="rounds; half as many for the slow cases (default: 7)"
     )
     parser.add_argument(
-        "--beside", metavar="REVISION", help="also measure it, in a second lab (0.5.0 or later)"
+        "--beside", metavar="REVISION", help="also measure it, in a second lab (0.7.0 or later)"
     )
     parser.add_argument("--idle", type=int, default=60, metavar="SECONDS", help="idle time (default: 60)")
     parser.add_argument("--timeline", type=Path, metavar="FOLDER", help="write each merge's journals there")

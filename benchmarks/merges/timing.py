@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import json
-import math
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from benchmarks.measure import BenchmarkError
 from benchmarks.merges.cases import Proposal
 from benchmarks.merges.forge_mesh import ForgeMesh
 from benchmarks.releases.timing import Poll
 from gitmesh.host.pull.poll_script import LAST_POLL
-from tests.lab.machine import Machine
-from tests.lab.quick_start import SECOND, SERVER
+from tests.lab.quick_start import SERVER
 from tests.lab.workstation import REPOSITORY
 
 _POLL_SECONDS, _LIMIT_SECONDS = 0.25, 180
@@ -45,32 +41,12 @@ def time_of_phase(tick: float, period: float, phase: float, earliest: float) -> 
     return earliest + (tick + phase * period - earliest) % period
 
 
-def read_timer(node: Machine) -> tuple[float, float]:
-    """Return the Unix time of the pull timer's next tick, and its period."""
-    for _ in range(600):
-        (timer,) = json.loads(node.shell("systemctl list-timers --all --output=json gitmesh.timer"))
-        if timer["next"] and timer["last"]:  # a timer has no next tick while its pull runs
-            return timer["next"] / 1e6, math.ceil((timer["next"] - timer["last"]) / 1e6)
-        time.sleep(0.2)
-    raise BenchmarkError(f"the pull timer of {node.name} does not tick")
-
-
 def choose_merge_time(mesh: ForgeMesh, phase: float) -> float:
-    """Return a time at `phase` of the idle controller's polls, or else of the services' pull timer."""
-    if interval := mesh.poll_interval():
-        mesh.rest(_BACKOFF_INTERVALS * interval)
-        tick, period = _last_poll(mesh.lab[SERVER]), float(interval)
-    else:
-        tick, period = read_timer(mesh.lab[SECOND])
-    return time_of_phase(tick, period, phase, time.time() + _QUIET_SECONDS)
-
-
-def _last_poll(node: Machine) -> float:
-    """Return the Unix time of the last poll. Before 0.7.0, polls began anew at the end of each pull."""
-    if polled := node.shell(f"date -r /{LAST_POLL} +%s.%N 2> /dev/null || true").strip():
-        return float(polled)
-    ended = node.shell("systemctl show --value --property=InactiveEnterTimestampMonotonic gitmesh.service")
-    return time.time() - time.monotonic() + int(ended) / 1e6
+    """Return a time at `phase` of the idle controller's polls."""
+    interval = mesh.poll_interval()
+    mesh.rest(_BACKOFF_INTERVALS * interval)
+    last_poll = float(mesh.lab[SERVER].shell(f"date -r /{LAST_POLL} +%s.%N"))
+    return time_of_phase(last_poll, interval, phase, time.time() + _QUIET_SECONDS)
 
 
 def time_merge(mesh: ForgeMesh, proposal: Proposal, phase: float) -> TimedMerge:

@@ -8,11 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from msgspec import Struct, json
+from msgspec import json
 
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.model import size_limits
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.network import NETWORK_PATH
 from gitmesh.core.model.record import Record, from_json, to_json
 from gitmesh.repo.conversions.records import complete_record, is_supplement, supplement_paths
@@ -109,18 +108,6 @@ def shard_digests(files: Mapping[str, bytes]) -> dict[str, str]:
 def unverified_record(files: Mapping[str, bytes]) -> Record:
     """Decode the record in a deploy's files without checking its digest."""
     return from_json(canonical.decode(files[RECORD_PATH], size_limits.RECORD))
-
-
-class _RecordFormats(Struct, frozen=True):
-    """One key of the record, which is slow to decode in full."""
-
-    formats: str = FIRST_RELEASE
-
-
-def announced_formats(files: Mapping[str, bytes]) -> str | None:
-    """Return the `formats` of the deploy that publishes `files`. Formats before 0.4.0 lack that key."""
-    formats = json.decode(files[RECORD_PATH], type=_RecordFormats).formats
-    return formats if can_read(formats, V0_4) else None
 
 
 def approved_record(files: Mapping[str, bytes], head: Head) -> Record:

@@ -68,7 +68,7 @@ class IndexSecret(Struct, frozen=True):
 
 
 class RejectedSecret(Struct, frozen=True):
-    """Why the vault does not accept the supplied file that has this `secret_version` (format 0.7.0)."""
+    """Why the vault does not accept the supplied file that has this `secret_version`."""
 
     version: Word
     why: str

@@ -23,7 +23,6 @@ from gitmesh.trust.document_bytes import read_slice
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.parts import SLICE, join_document
 from tests.core.random_edits import GIT_KEY, Documents, edit_sequence, initial_mesh, node_file
-from tests.formats import CURRENT_RELEASE
 from tests.whole_documents import declaration_blob
 
 
@@ -97,15 +96,9 @@ def test_a_new_node_only_adds_a_part_at_each_of_its_providers(wireguard: bool, s
     assert bool(unrelated.wireguard and "n11" in unrelated.wireguard.peers) == wireguard
 
 
-@pytest.mark.parametrize("release", ["0.2.0", CURRENT_RELEASE])
-def test_approvers_see_a_changed_peer_once(release: str) -> None:
+def test_approvers_see_a_changed_peer_once() -> None:
     documents = mesh_of(11, wireguard=True)
-    documents["mesh.yaml"] = (
-        documents["mesh.yaml"].partition(b"gitmesh: ")[0] + f"gitmesh: '{release}'\n".encode()
-    )
-    del documents["handed/backup-storage.yaml"], documents["assignments/n5/app.yaml"]["values"]["web.sign-in"]
     before = published(documents)
-    assert ("network.json" in before) == (release == CURRENT_RELEASE)
     key = documents["nodes/n7.yaml"]["keys"]["wireguard"] = "C" * 42 + "A="
     (change,) = sensitive_changes(before, published(documents))
     assert key in repr(change)
@@ -123,7 +116,7 @@ def test_deploy_checks_the_limits_of_the_new_files() -> None:
     for path in ("network.json", "nodes/n0/slice/n1.json", "nodes/n0/declaration/n1.json"):
         assert not describe_oversized({path: bytes(size_limits.PART)})
         assert path in describe_oversized({path: bytes(size_limits.PART + 1)})
-    assert not describe_oversized({"network.json": b"", "record.json": bytes(size_limits.FILE + 1)})
+    assert not describe_oversized({"record.json": bytes(size_limits.FILE + 1)})
 
 
 @pytest.mark.parametrize(

@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 import ctypes
-import json
 import time
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
-from gitmesh.deploy import clock, run
+from gitmesh.deploy import clock
 from gitmesh.deploy.run import DEPLOY_LIFE
-from gitmesh.trust import verify
 from gitmesh.trust.document_bytes import from_payload
 from gitmesh.trust.documents import Deploy
 from gitmesh.trust.envelope import DocumentKind, read_unverified
@@ -37,11 +33,6 @@ def current_deploy(world: World) -> Deploy:
 def stale_reasons(world: World) -> set[str]:
     """Pull on every node, and return the reasons for rejecting the deploy ("" if accepted)."""
     return {each.stale for each in world.round().values()}
-
-
-def keep_future_times(_: object, __: object, counters: Any, ___: int) -> Any:
-    """Keep the newest time seen even if it is in the future, as 0.1.0 does."""
-    return counters
 
 
 @pytest.fixture
@@ -67,43 +58,6 @@ def test_deploy_signed_in_the_future_is_replaced(world: World) -> None:
     assert world.deploy().pushed == ()
     push_web_name(world, "b.example.org")
     assert world.deploy(cache=world.folder / "another.git").seq == 4
-    assert stale_reasons(world) == {""}
-
-
-@pytest.mark.rule("S6")
-def test_future_timestamp_is_kept_for_older_nodes(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nodes of 0.1.0 never accept a time before the newest that they have seen."""
-    monkeypatch.setattr(verify, "discard_future_times", keep_future_times)
-    monkeypatch.setattr("gitmesh.host.pull.reporting.node_documents.__version__", "0.1.0")
-    push_web_name(world, "a.example.org")
-    world.deploy(world.now + YEAR)
-    world.round()
-    first = current_deploy(world).issued
-    push_web_name(world, "b.example.org")
-    world.deploy()
-    assert (current_deploy(world).issued, current_deploy(world).expires) == (first, first + DEPLOY_LIFE)
-    assert stale_reasons(world) == {""}
-
-
-@pytest.mark.rule("S6")
-def test_mesh_stuck_on_a_future_timestamp_recovers(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The 0.1.0 controller signed with its own clock but remembered the newest time seen."""
-    monkeypatch.setattr(verify, "discard_future_times", keep_future_times)
-    monkeypatch.setattr("gitmesh.host.pull.reporting.node_documents.__version__", "0.1.0")
-    push_web_name(world, "a.example.org")
-    world.deploy(world.now + YEAR)
-    world.round()
-    seen = (world.folder / "controller.counters.json").read_bytes()
-    with monkeypatch.context() as old:
-        by_itself = run.with_reports
-        old.setattr(run, "with_reports", lambda it, stands: replace(by_itself(it, stands), time=it.now))
-        push_web_name(world, "b.example.org")
-        world.deploy()
-    counters = {**json.loads((world.folder / "controller.counters.json").read_bytes())}
-    counters["newest"] = json.loads(seen)["newest"]
-    (world.folder / "controller.counters.json").write_text(json.dumps(counters))
-    assert stale_reasons(world) == {"deploy: expired; running services are not affected (expired)"}
-    assert world.deploy().seq == 4, "with nothing new to say"
     assert stale_reasons(world) == {""}
 
 

@@ -151,16 +151,6 @@ def test_warning_of_the_deployed_commit_is_not_new(world, monkeypatch):
     assert not plan_revisions(world.mesh, None, None, print).warnings
 
 
-def test_warning_of_an_older_format_is_new_until_it_is_deployed(world):
-    world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
-    world.write("modules/tool/module.yaml", "module: tool\njobs: {trim: {at: daily, host: [fstrim]}}\n")
-    world.write("assignments/athens/tool.yaml", "")
-    assert "grant-missing" in [each.code for each in plan_revisions(world.mesh, None, None, print).warnings]
-    world.commit_push()
-    assert not world.deploy(world.pass_time(1)).refusals
-    assert not plan_revisions(world.mesh, None, None, print).warnings
-
-
 def test_plan_warns_if_it_would_undo_commits_that_only_the_base_has(world):
     world.edit(GITEA, ["values", "env.THEIRS"], 1)
     world.commit_push()

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import re
+import shlex
 from pathlib import Path
 
 import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.core.model.refusal import Code
+from gitmesh.core.model.refusal import Code, Refusal
 from tests.cli.mesh_setup import gitmesh
-from tests.deploy.test_formats import run_shell, single_refusal
 from tests.real import PROJECT
 from tests.world import World, git
 
@@ -27,6 +27,13 @@ def push_image_tag(world: World, tag: str) -> None:
 def deploy_and_fetch(world: World) -> None:
     assert world.deploy().refusals == ()
     git(world.mesh, "fetch", "-q")
+
+
+def single_refusal(world: World) -> Refusal:
+    """Return the only refusal of main, asserting that check and deploy agree."""
+    (refusal,) = open_mesh(world.mesh).resolve()[1]
+    assert world.deploy().refusals == (refusal,)
+    return refusal
 
 
 @pytest.mark.integration
@@ -47,7 +54,7 @@ def test_new_release_series_needs_confirmation(tmp_path: Path, has_rule: bool) -
     refusal = single_refusal(world)
     assert refusal.code is Code.UPGRADE_UNSAID and "irreversibly" in refusal.message
     assert refusal.answers[0].command == "gitmesh assign mariadb sparta --moved data"
-    run_shell(world, refusal.answers[0].command)
+    gitmesh(*shlex.split(refusal.answers[0].command)[1:], "--repo", world.mesh)
     assert "irreversibly" in gitmesh("plan", "--repo", world.mesh).output
     world.commit_push("it is backed up")
     deploy_and_fetch(world)

@@ -124,19 +124,6 @@ def test_confirmation_survives_an_invalid_main(world: World) -> None:
     audit_all_deploys(world)
 
 
-@pytest.mark.rule("D9", "G4")
-def test_older_formats_carry_no_confirmations(tmp_path: Path) -> None:
-    world = World.begin(tmp_path)
-    world.name_first_release()
-    world.write("assignments/delphi/postgres.yaml", "")
-    world.commit_push()
-    world.deploy()
-    push_pin(world, "postgres@delphi")
-    world.deploy()
-    pull_and_report(world, "athens")
-    assert (world.deploy().pushed, confirmed(world)) == ((), None)
-
-
 @pytest.mark.rule("D9", "F3")
 def test_operators_and_controller_use_the_same_confirmations(world: World) -> None:
     appoint_approvers(world)

@@ -15,7 +15,7 @@ from gitmesh.deploy.remote_state import Origin
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.state import StateStore
 from gitmesh.repo.yaml.edit import drop
-from gitmesh.trust.documents import Rollout, RunState
+from gitmesh.trust.documents import RunState
 from tests.cli.mesh_setup import gitmesh
 from tests.deploy.fleet import add_module, create_fleet, running_processes
 from tests.deploy.operators import ADA, BOB, appoint_approvers, approve, deployed_approval, renew_root
@@ -263,20 +263,6 @@ def test_plan_warns_that_a_rename_or_disabling_rollouts_releases_a_held_change(w
     git(world.mesh, "checkout", "mesh.yaml")
     gitmesh("node", "rename", "sparta", "thebes", "--repo", world.mesh)
     assert warnings() == {"web@thebes": "released-early"}
-
-
-def test_older_formats_keep_the_released_document(tmp_path):
-    world = create_fleet(tmp_path, {"c": "canary", "p": "prod"})
-    world.edit("mesh.yaml", ["gitmesh"], "0.2.0")
-    world.edit("mesh.yaml", ["rollout"], {"first": "canary"})
-    for workers in (2, 3):
-        world.write("values/web.yaml", f"mesh: {{workers: {workers}}}\n")
-        world.commit_push()
-        result = world.deploy()
-        held = [node for node in "cp" if world.pull(node).stands]
-    assert (result.rollout, held) == (Rollout(("c",), 600, {"web": 2}), ["p"])
-    world.pull("c", world.pass_time(600))
-    assert world.deploy().rollout is None
 
 
 def blockers(world):

@@ -86,7 +86,7 @@ def test_signed_documents_are_checked_too(tmp_path: Path, monkeypatch: pytest.Mo
     [
         ("nodes/athens/declaration.json", 4 << 20),
         ("nodes/athens/slice.json", 8 << 20),
-        ("record.json", 8 << 20),
+        ("record.json", size_limits.RECORD),
         ("shards/0.json", 64 << 10),
         ("deploy.json", 64 << 10),
     ],

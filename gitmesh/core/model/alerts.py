@@ -1,6 +1,6 @@
 """Recognise the alerts job, and choose the node that watches the alerting node.
 
-That *watcher* is a replica of the alerts service. From format 0.6.0, it runs the job too.
+That *watcher* is a replica of the alerts service. It runs the job too.
 """
 
 from __future__ import annotations

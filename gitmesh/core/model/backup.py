@@ -50,13 +50,13 @@ class BackupSettings(Struct, frozen=True):
     schedules: Mapping[str, str] = field(default_factory=dict)
     """Exceptions to `schedule`, by module or assignment ID."""
     before_release: tuple[str, ...] = ()
-    """The services that take a restore point before their release jobs (format 0.6.0)."""
+    """The services that take a restore point before their release jobs."""
     bandwidth: str = ""
     verify_budget: str = "20GB"
     s3_region: str = ""
     s3_lookup: str = ""
     continuous: str = ""
-    """For how many days every second of a PostgreSQL server stays restorable, as in `7d` (format 0.6.0)."""
+    """For how many days every second of a PostgreSQL server stays restorable, as in `7d`."""
 
     @property
     def continuous_seconds(self) -> int:
@@ -94,9 +94,9 @@ class DumpSpec(Struct, frozen=True, kw_only=True):
     name: str
     password: str
     reader: Participant | None = None
-    """If the provider is stopped, the consumer's node, whose report can request a dump (format 0.5.0)."""
+    """If the provider is stopped, the consumer's node, whose report can request a dump."""
     resource: str = ""
-    """The name on the server, if it differs from the identity (format 0.6.0)."""
+    """The name on the server, if it differs from the identity."""
 
     @property
     def database(self) -> str:
@@ -121,14 +121,14 @@ class BackupSet(Struct, frozen=True, kw_only=True):
     schedule: str = ""
     """The application's own schedule, if it has one."""
     before_release: bool = False
-    """Whether its release jobs wait for a restore point (format 0.6.0)."""
+    """Whether its release jobs wait for a restore point."""
 
 
 class RemovedState(StrEnum):
     """The state of a removed application's backups."""
 
     SAVING = "saving"
-    """Only in declarations: kept, and its former node may still add the final point (format 0.5.0)."""
+    """Only in declarations: kept, and its former node may still add the final point."""
     KEPT = "kept"
     PURGING = "purging"
     PURGED = "purged"
@@ -159,17 +159,17 @@ class BackupSpec(Struct, frozen=True, kw_only=True):
     removed: Mapping[str, RemovedState] = field(default_factory=dict)
     """On the vault's node, the removed applications by identity."""
     final: Mapping[str, FinalSpec] = field(default_factory=dict)
-    """The final points that this node must take, by identity (format 0.5.0)."""
+    """The final points that this node must take, by identity."""
     kept_logins: tuple[str, ...] = ()
-    """The databases on this node whose dump login stays unchanged for a final point (format 0.5.0)."""
+    """The databases on this node whose dump login stays unchanged for a final point."""
     served_final: tuple[FinalSpec, ...] = ()
-    """The final points that need a stopped server on this node, with only those databases (format 0.5.0)."""
+    """The final points that need a stopped server on this node, with only those databases."""
     logs: Mapping[str, LogSpec] = field(default_factory=dict)
-    """The servers on this node whose log is saved continuously, by assignment ID (format 0.6.0)."""
+    """The servers on this node whose log is saved continuously, by assignment ID."""
     borrowed: tuple[str, ...] = ()
-    """The secret IDs that open the logs of unassigned servers, for a replay on this node (format 0.6.0)."""
+    """The secret IDs that open the logs of unassigned servers, for a replay on this node."""
     without_log: Mapping[str, str] = field(default_factory=dict)
-    """Why `continuous` does not cover the node's other database servers (format 0.6.0)."""
+    """Why `continuous` does not cover the node's other database servers."""
 
     def readers(self) -> Iterator[tuple[str, str, Participant]]:
         """Yield each stopped server on this node with the name and keys of a node that may request it."""
@@ -304,7 +304,7 @@ class BackupStatus(Struct, frozen=True, kw_only=True):
     removed: str | None = None
     """The last assignment ID of a removed application, which is reported under its identity."""
     awaits_final: bool | None = None
-    """Whether a removed application's final point may be missing from `points` (format 0.5.0)."""
+    """Whether a removed application's final point may be missing from `points`."""
 
 
 class FinalStatus(Struct, frozen=True):
@@ -322,11 +322,11 @@ class BackupReport(Struct, frozen=True):
     sets: Mapping[str, BackupStatus] = field(default_factory=dict)
     uncovered: Mapping[str, str] = field(default_factory=dict)
     final: Mapping[str, FinalStatus] | None = None
-    """The final points of removed applications, by identity (format 0.5.0)."""
+    """The final points of removed applications, by identity."""
     requests: tuple[str, ...] | None = None
-    """The stopped servers that a running or imminent backup needs (format 0.5.0)."""
+    """The stopped servers that a running or imminent backup needs."""
     logs: Mapping[str, LogStatus] | None = None
-    """The continuous backups of the node's database servers, by assignment ID (format 0.6.0)."""
+    """The continuous backups of the node's database servers, by assignment ID."""
 
 
 def dump_login(identity: str) -> str:

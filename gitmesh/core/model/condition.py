@@ -157,7 +157,7 @@ class Condition(Struct, frozen=True):
 
     `message` follows the subject in a sentence. `since` is a Unix time, or 0 if unknown. `on` is the awaited
     or unreachable assignment, a tunnel's peer, or the service that lacks a certificate. `lines` is a
-    container's last output before it exited. `run` is the run that failed, in format 0.6.0 or later.
+    container's last output before it exited. `run` is the run that failed, if the report names it.
     """
 
     subject: str

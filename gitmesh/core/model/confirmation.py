@@ -1,4 +1,4 @@
-"""What a node confirms about the revisions that it runs and routes (format 0.7.0)."""
+"""What a node confirms about the revisions that it runs and routes."""
 
 from __future__ import annotations
 

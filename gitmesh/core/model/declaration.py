@@ -281,7 +281,7 @@ class DirectorySpec(Struct, frozen=True):
     - `came`: the latest arrival from another node.
     - `unconfirmed`: locations before the previous one that the data may never have left, newest first.
     - `left`: the previous path if it is on this node, which may never have seen `moving`.
-    - `replacing`: the ID under which to set aside a copy of an earlier generation (format 0.7.0).
+    - `replacing`: the ID under which to set aside a copy of an earlier generation.
     """
 
     location: str
@@ -390,9 +390,9 @@ class ProvisionSpec(Struct, frozen=True):
     purged: Mapping[str, str] = field(default_factory=dict)
     """Like `left`, for consumers whose data was purged."""
     names: Mapping[str, str] = field(default_factory=dict)
-    """By identity, the names of current and former consumers' resources, if they differ (format 0.6.0)."""
+    """By identity, the names of current and former consumers' resources, if they differ."""
     inputs: Mapping[str, bool] | None = None
-    """Whether each `asks/*` and `serves/*` of an `exec` provisioner can name a resource (format 0.7.0)."""
+    """Whether each `asks/*` and `serves/*` of an `exec` provisioner can name a resource."""
 
     def name_of(self, identity: str) -> str:
         """Return the name of the identity's database or virtual host. A bucket has its `dns_label`."""
@@ -595,7 +595,7 @@ class Declaration(Struct, frozen=True):
     poll_interval: int = TIMER_SECONDS
     """The seconds between an idle node's polls of git. The node lengthens them in a large mesh."""
     isolation: Isolation | None = None
-    """None in formats before 0.4.0, which declare no connections."""
+    """None in stored declarations from before format 0.4.0, which declare no connections."""
     exposure: Mapping[str, NodeExposure] = field(default_factory=dict)
     """The public addresses and ports of each node that has any."""
     error_excerpts: bool = False

@@ -1,4 +1,4 @@
-"""What each copy of a replicated edge knows about the others (0.5.0)."""
+"""What each copy of a replicated edge knows about the others."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Text that is part of a stored or signed format, and the only parser for that text. Pure.
 
-Releases 0.1.0 and 0.2.0 encoded some facts as phrases. They reject reports with unknown keys, so current
-nodes still write those phrases. Changing a string in this module is a format change. The words around an
+Releases 0.1.0 and 0.2.0 encoded some facts as phrases. Nodes still write them, and `status` still
+reads them. Changing a string in this module is a format change. The words around an
 interpolated constant may change freely. Give new facts a code or a field instead of adding a phrase here.
 """
 
@@ -26,7 +26,7 @@ CONFIRM_DATA_PATTERN = r"gitmesh assign \S+ \S+ --(?:moved|fresh) [\w-]+"
 VAULT_ERROR_PREFIX = "has trouble with vault: "
 PAUSE_PREFIX = "is "
 NODE_LEFT = "gitmesh was uninstalled from the node"
-"""The `stale` field of a node's final report. Older releases print it, and would reject a new key."""
+"""The `stale` field of a node's final report."""
 
 
 def needs_vault_recovery(message: str) -> bool:

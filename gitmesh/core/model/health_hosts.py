@@ -28,7 +28,7 @@ def routed_host(container: ContainerSpec, routes: Iterable[Mapping[str, Json]]) 
 def host_at_local_edge(declaration: Declaration, container: ContainerSpec) -> str:
     """Return `routed_host` among the routes that this node serves to itself.
 
-    Formats before 0.4.0 declare a route's name only to the edge.
+    Stored declarations from before format 0.4.0 give a route's name only to the edge.
     """
     edges = [each.provides["route"] for each in declaration.assignments.values() if "route" in each.provides]
     routes = (each.asks for edge in edges for each in edge.consumers if each.node == declaration.node)

@@ -1,4 +1,4 @@
-"""Database servers outside the mesh (0.5.0). A module administers one, but its node stores no data."""
+"""Database servers outside the mesh. A module administers one, but its node stores no data."""
 
 from __future__ import annotations
 

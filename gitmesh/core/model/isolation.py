@@ -1,4 +1,4 @@
-"""The connections that a service's containers may open, and those that a node has blocked (0.4.0).
+"""The connections that a service's containers may open, and those that a node has blocked.
 
 Only the sending node can tell which service a connection comes from, so that node filters it. The nodes' own
 processes are not filtered, which covers backups, transfers, health checks and provisioning.

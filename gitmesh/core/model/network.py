@@ -1,4 +1,4 @@
-"""The facts about all nodes that every node needs, which the 0.3.0 formats publish only once."""
+"""The facts about all nodes that every node needs, which a deployment publishes only once."""
 
 from __future__ import annotations
 

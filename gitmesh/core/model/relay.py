@@ -1,4 +1,4 @@
-"""After the edge has moved, its former nodes relay the visitors whom DNS still sends there (0.4.0)."""
+"""After the edge has moved, its former nodes relay the visitors whom DNS still sends there."""
 
 from __future__ import annotations
 

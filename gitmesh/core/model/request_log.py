@@ -1,4 +1,4 @@
-"""The edge's log of requests, which never leaves its node (0.5.0)."""
+"""The edge's log of requests, which never leaves its node."""
 
 from __future__ import annotations
 

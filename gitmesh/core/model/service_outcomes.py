@@ -1,4 +1,4 @@
-"""Whether each of a service's latest configurations worked on its node (G6, format 0.5.0)."""
+"""Whether each of a service's latest configurations worked on its node (G6)."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class ConfigOutcome(Struct, frozen=True):
 
     `since` is the Unix time of the result, and `reason` explains a failure. While an earlier version runs in
     place of the newest configuration, `serving` has the image tags of that version. `site_status` is a
-    server error that the front page may intend, such as a maintenance page's (format 0.6.0).
+    server error that the front page may intend, such as a maintenance page's.
     """
 
     first: int
@@ -43,7 +43,7 @@ class ConfigOutcome(Struct, frozen=True):
     serving: tuple[str, ...] | None = None
     site_status: int | None = None
     with_secrets: int | None = None
-    """The last approval whose secrets it worked with, or 0 (format 0.7.0). The vault delivers them later."""
+    """The last approval whose secrets it worked with, or 0. The vault delivers them later."""
 
 
 def failure_reason(conditions: Iterable[Condition]) -> Reason | None:

@@ -1,4 +1,4 @@
-"""A transfer of one application's data, as declarations request it and reports describe it (0.3.0).
+"""A transfer of one application's data, as declarations request it and reports describe it.
 
 `core.data.handover` defines the protocol between the nodes.
 """
@@ -28,7 +28,7 @@ class Storage(StrEnum):
 
 
 class LogSelection(Struct, frozen=True):
-    """A database in the continuous backups of the server with the identity `server` (format 0.6.0).
+    """A database in the continuous backups of the server with the identity `server`.
 
     Replay includes all of the UTC second `until`, or else everything in the log snapshot `snapshot`.
     """
@@ -90,7 +90,7 @@ class Part(Struct, frozen=True):
     source: Endpoint
     target: Endpoint
     saved_as: str = ""
-    """The identity of a database or bucket in another application's restore point (format 0.4.0)."""
+    """The identity of a database or bucket in another application's restore point."""
 
 
 class Participant(Struct, frozen=True):
@@ -112,11 +112,11 @@ class Transfer(Struct, frozen=True, kw_only=True):
     - `holds`: other assignments that keep their version meanwhile, such as a moving provider's consumers.
     - `cancelled`: a later commit withdrew the request. It still completes if it was already committed.
     - `undoes`: the cancelled transfer that this one reverses, if that one turns out to have completed.
-    - `group`: the other transfers between the same two nodes that cut over with this one (format 0.4.0).
-    - `copy_of`: the other assignment whose restore point is the source (format 0.4.0).
-    - `trust_dump`: the operator lets PostgreSQL's superuser load the dumps (format 0.5.0).
+    - `group`: the other transfers between the same two nodes that cut over with this one.
+    - `copy_of`: the other assignment whose restore point is the source.
+    - `trust_dump`: the operator lets PostgreSQL's superuser load the dumps.
     - `replicas`: the copies besides `writer` that must stop before the data is released. In an upgrade,
-      those are all copies of the server's replicated consumers (format 0.5.0).
+      those are all copies of the server's replicated consumers.
     """
 
     id: str
@@ -207,9 +207,9 @@ class TransferProgress(Struct, frozen=True, kw_only=True):
     offer: Offer | None = None
     kept: Mapping[str, str] = field(default_factory=dict)
     relayed: Mapping[str, int] | None = None
-    """By part, the batches that a restore's reader has offered or a target has stored (format 0.4.0)."""
+    """By part, the batches that a restore's reader has offered or a target has stored."""
     replaced: Mapping[str, int] | None = None
-    """By bucket that a restore changes only in part, the live bytes that it replaces (format 0.4.0)."""
+    """By bucket that a restore changes only in part, the live bytes that it replaces."""
 
 
 def restore_id(identity: str, request: int) -> str:

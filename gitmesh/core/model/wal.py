@@ -111,7 +111,7 @@ class LogSnapshot(Struct, frozen=True, kw_only=True):
     def to_tags(self) -> list[str]:
         """Return the restic options that describe this snapshot, so that a listing needs no downloads.
 
-        Full IDs have tags of their own. 0.6.0 would prune the snapshots that they name if the JSON had them.
+        Full IDs have tags of their own, and the JSON has only short ones.
         """
         base, earlier = replace(self.base, id=short_id(self.base.id)), tuple(map(short_id, self.earlier))
         document = codec.encode(replace(self, id="", base=base, earlier=earlier, later_images=()))
@@ -173,7 +173,7 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     unlogged: tuple[str, ...] = ()
     """The databases with unlogged tables, which a replay leaves empty."""
     lacks: tuple[str, ...] | None = None
-    """The databases (MODULE.REQUIREMENT) with no upload since their move or restore (format 0.7.0)."""
+    """The databases (MODULE.REQUIREMENT) with no upload since their move or restore."""
 
 
 def log_identity(identity: str) -> str:

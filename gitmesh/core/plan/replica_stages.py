@@ -14,7 +14,7 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.replicas import copies
 from gitmesh.core.model.rollout import LEAD_STAGE, REPLICA_STAGE, ModuleRollout, Stage
 from gitmesh.core.model.transfer import Storage
-from gitmesh.core.plan.service_changes import Snapshot, has_new_locations
+from gitmesh.core.plan.service_changes import Snapshot, has_new_locations, has_new_settings
 
 
 class ReplicatedChange(Struct, frozen=True):
@@ -63,7 +63,7 @@ class ReplicatedChange(Struct, frozen=True):
         if node_of(id_) not in self.nodes:
             return False
         was = self.old.spec(id_)
-        return was is None or was.stopped or self.old.settings(id_) != self.new.settings(id_)
+        return was is None or was.stopped or has_new_settings(id_, self.old, self.new)
 
     def _is_restored(self) -> bool:
         """Return whether a restore begins, after which the lead migrates the data again."""

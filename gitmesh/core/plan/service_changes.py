@@ -17,6 +17,7 @@ from gitmesh.core.model.declaration import (
 )
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import Record
+from gitmesh.core.model.schedule import EVENTS
 from gitmesh.core.plan.compare import container_fingerprint, differing_keys
 
 Settings = Mapping[str, str | None]
@@ -50,14 +51,15 @@ class Snapshot(Struct, frozen=True):
         init_jobs = (job.spec for job in spec.jobs.values() if job.schedule == "init")
         return {unit.image for unit in (*spec.containers.values(), *init_jobs)}
 
-    def settings(self, id_: str) -> Settings:
+    def settings(self, id_: str, *, with_timers: bool = True) -> Settings:
         """Fingerprint each setting, except secret versions and consumer lists, which are never delayed."""
         spec = self.spec(id_)
         if spec is None:
             return {}
         found = {f"directory {name}": f"{each.owner} {each.mode}" for name, each in spec.directories.items()}
-        found |= {f"job {name}": f"{j.schedule} {j.where} {j.container}" for name, j in spec.jobs.items()}
-        for name, unit in {**spec.containers, **{f"{n}.job": j.spec for n, j in spec.jobs.items()}}.items():
+        jobs = {name: each for name, each in spec.jobs.items() if with_timers or each.schedule in EVENTS}
+        found |= {f"job {name}": f"{j.schedule} {j.where} {j.container}" for name, j in jobs.items()}
+        for name, unit in {**spec.containers, **{f"{n}.job": j.spec for n, j in jobs.items()}}.items():
             marks = container_fingerprint(_without_consumers(unit), {}, lambda _: None)
             found |= {f"{name}: {part}": mark for part, mark in {**marks.frame, **marks.content}.items()}
         return found
@@ -70,6 +72,17 @@ def _without_consumers(unit: ContainerSpec) -> ContainerSpec:
 
 def change_between(old: Settings, new: Settings) -> Change:
     return {key: (old.get(key), new.get(key)) for key in differing_keys(old, new)}
+
+
+def has_new_settings(id_: str, old: Snapshot, new: Snapshot) -> bool:
+    """Return whether the service was edited. A change of format alone is no edit.
+
+    Old formats declare scheduled jobs differently: without their time zone, or only on the lead.
+    """
+    if old.settings(id_) == new.settings(id_):
+        return False
+    is_same_format = old.record().formats == new.record().formats
+    return is_same_format or old.settings(id_, with_timers=False) != new.settings(id_, with_timers=False)
 
 
 def is_relocated(id_: str, old: Snapshot, new: Snapshot) -> bool:

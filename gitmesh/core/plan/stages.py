@@ -20,6 +20,7 @@ from gitmesh.core.plan.service_changes import (
     Snapshot,
     change_between,
     find_reverts,
+    has_new_settings,
     is_relocated,
     newly_needed_providers,
 )
@@ -189,7 +190,7 @@ def _edited_assignments(old: Snapshot, new: Snapshot, nodes: Iterable[str]) -> I
     for node in nodes:
         if (before := old.assignments(node)) is not None:
             for id_, spec in (new.assignments(node) or {}).items():
-                if runs_differently(before.get(id_), spec) and old.settings(id_) != new.settings(id_):
+                if runs_differently(before.get(id_), spec) and has_new_settings(id_, old, new):
                     yield id_
 
 

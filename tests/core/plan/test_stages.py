@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.core.model import codec, size_limits
-from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
+from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, JobSpec
 from gitmesh.core.model.mesh import Node, RolloutPolicy
 from gitmesh.core.model.record import EMPTY, AssignmentRecord
 from gitmesh.core.model.refusal import At
@@ -99,6 +99,18 @@ def test_paused_node_is_not_sampled():
     assert stages(plan("1", version("2", a="1"), paused="b")) == ["c", "b", "xyz"]
 
 
+@pytest.mark.parametrize(("formats", "expected"), [(None, []), (CURRENT_FORMAT, ALL)])
+def test_time_zone_that_the_format_adds_to_a_schedule_is_not_staged(formats, expected):
+    def scheduled(at, **options):
+        bare, job = version("1", **options), JobSpec(at, "in", "main", ContainerSpec("image"))
+        return replace(
+            bare,
+            assignments=lambda node: {f"web@{node}": replace(bare.spec(f"web@{node}"), jobs={"trim": job})},
+        )
+
+    assert stages(plan(scheduled("daily", formats=formats), scheduled("daily UTC"))) == expected
+
+
 def test_only_a_new_version_restarts_a_rollout():
     ongoing = replace(plan("1", "2").rollouts["web"], current=1, since=4)
     for new, expected in (("2", (1, 4)), (version("2", b=None), (1, 4)), ("3", (0, 9))):
@@ -158,6 +170,6 @@ def test_ten_thousand_assignments_round_trip_within_the_size_limit():
         nodes = tuple(f"node-{number:04}" for number in range(module % 3, 1000, 3))
         parts = (Stage("canary", nodes[:5]), Stage("", nodes[5:6], is_sample=True), Stage("", nodes[6:]))
         rollouts[f"module-{module}"] = ModuleRollout(parts, module % 2, 7)
-    encoded = encode_rollouts(rollouts, 600, staged=True)
+    encoded = encode_rollouts(rollouts, 600)
     assert decode_rollouts(encoded, ()) == rollouts
     assert len(canonical.encode(codec.encode(encoded))) * 4 // 3 < size_limits.HEAD
