@@ -20,7 +20,7 @@ from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
 from tests.cases.support import HERE
-from tests.formats import CURRENT_FORMAT, CURRENT_RELEASE, with_release
+from tests.formats import CURRENT_FORMAT, CURRENT_RELEASE
 
 _LINTED = "a check takes it; tests/catalogue/test_lint.py lints the page's mesh"
 NOT_RUN = {
@@ -28,10 +28,10 @@ NOT_RUN = {
     Code.SCRIPT_CRLF: "a page has no CRLF; tests/catalogue/test_check_vs_lint.py has the file",
     Code.SETTING_UNUSED: "only a warning; see tests/cli/commands/test_fleet_settings.py",
     Code.INTERNAL_ERROR: "only a bug causes it; see tests/deploy/test_unpublishable.py",
+    Code.RELEASE_NEEDED: "it compares a commit with the deployed one; see tests/years",
     Code.NAME_WRITTEN_OUT: _LINTED,
     Code.PATH_WRITTEN_OUT: _LINTED,
 }
-OF_OLDER_FORMATS = {Code.RELEASE_NEEDED}
 
 BLOCK = re.compile(r"^```(yaml|json)\n# (\S+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
@@ -47,8 +47,8 @@ def refused(folder: Path, record: Record) -> tuple[Refusal, ...]:
     return sort_refusals([*tree.refusals, *refusals, *resolve(mesh, record).refusals])
 
 
-def write_page_mesh(folder: Path, files: dict[str, str], release: str | None = CURRENT_RELEASE) -> None:
-    """Write the example. Its mesh names `release`, whichever earlier one the page shows as sufficient."""
+def write_page_mesh(folder: Path, files: dict[str, str]) -> None:
+    """Write the example. Its mesh names the current release."""
     base = {
         str(each.relative_to(HERE / "pages")): each.read_text()
         for each in sorted((HERE / "pages").rglob("*"))
@@ -57,7 +57,6 @@ def write_page_mesh(folder: Path, files: dict[str, str], release: str | None = C
     files = base | files
     if "\ngitmesh:" not in files["mesh.yaml"]:
         files["mesh.yaml"] += f"gitmesh: '{CURRENT_RELEASE}'\n"
-    files["mesh.yaml"] = with_release(files["mesh.yaml"], release)
     for path, text in files.items():
         (folder / path).parent.mkdir(parents=True, exist_ok=True)
         (folder / path).write_text(text)
@@ -74,10 +73,9 @@ def test_example_is_refused_with_only_its_code(code: Code, tmp_path: Path) -> No
     files = blocks(explain.page(code.value))
     assert len(files) == len(re.findall(r"^```\w", explain.page(code.value), re.MULTILINE))
     kept = files.pop("record.json", None)
-    release = None if code in OF_OLDER_FORMATS else CURRENT_RELEASE
-    write_page_mesh(tmp_path, files, release)
+    write_page_mesh(tmp_path, files)
     record = Record() if kept is None else from_json(json.loads(kept))
-    if kept and release:
-        record = replace(record, gitmesh=release, formats=CURRENT_FORMAT)
+    if kept:
+        record = replace(record, gitmesh=CURRENT_RELEASE, formats=CURRENT_FORMAT)
     refusals = refused(tmp_path, record)
     assert [each.code for each in refusals] == [code], [each.message for each in refusals]
