@@ -107,19 +107,6 @@ def test_operators_renew_their_approval_while_a_node_is_waited_for(tmp_path: Pat
     assert (world.deployed()["record.json"], deployed_approval(world).source.commit) == (before, commit)
 
 
-def test_a_signed_change_stays_held_when_main_is_broken_since(tmp_path: Path) -> None:
-    with announcing_old_format():
-        world = create_approved_world(tmp_path)
-    world.round()
-    push_web_name(world)
-    approve(world, ADA, BOB)
-    report_old_release(world)
-    world.write("assignments/athens/gitea.yaml", "values: [\n")
-    world.commit_push()
-    held = world.deploy().held
-    assert held is not None and "approve --anew" in held.message and "athens runs 0.6.0" in held.message
-
-
 def test_unreadable_mailbox_holds_changes_but_allows_renewal(world: World) -> None:
     world.edit("mesh.yaml", ["mailbox"], f"file://{world.folder}/elsewhere.git")
     world.commit_push()

@@ -96,8 +96,11 @@ def test_major_version_is_known_although_the_record_lacks_it(tmp_path: Path) -> 
     world, path = archived("0.1.0", tmp_path), "modules/postgres/module.yaml"
     assert b'"versions"' not in world.deployed()["record.json"]
     assert not refusals_after_upgrade(world)
-    world.write(path, (world.mesh / path).read_text().replace("/postgres:17.", "/postgres:18."))
+    module = (world.mesh / path).read_text()
+    world.write(path, module.replace("/postgres:17.", "/postgres:16."))
     assert {code for code, _ in refusals_after_upgrade(world)} == {Code.UPGRADE_UNSAID}
+    world.write(path, module.replace("/postgres:17.", "/postgres:18."))
+    assert resolve_clone(world).record.transfers, "the nodes migrate the data"
 
 
 @pytest.mark.rule("G8", "D7")

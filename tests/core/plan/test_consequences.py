@@ -4,7 +4,6 @@ import json
 
 import pytest
 
-from gitmesh.core.model.format_versions import V0_5
 from gitmesh.core.model.image_versions import UNPUSHED_DIGEST
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.node_plan import AWAITS_COPY
@@ -15,7 +14,6 @@ from tests.core.plan.edited_mesh import APP, ASSIGNMENT, PROBE, container, plan_
 from tests.core.replicated import SHOP, accepted, shop_file, shop_mesh
 from tests.core.resolve.support import APP as APP_ASSIGNMENT
 from tests.core.resolve.support import resolved
-from tests.formats import CURRENT_RELEASE, with_release
 from tests.template import TEMPLATE, bundled_module
 
 pytestmark = pytest.mark.rule("G2")
@@ -90,12 +88,11 @@ def test_digest_of_an_image_that_is_not_pushed_is_not_shown():
     assert "helper:1.1" in shown and UNPUSHED_DIGEST[:19] not in shown
 
 
-def beside_hosted_server(release=CURRENT_RELEASE, mesh="", **settings):
+def beside_hosted_server(mesh="", **settings):
     """Return a mesh with PostgreSQL on sparta, and a hosted server's module on the node of `shop`."""
     files = shop_mesh(mesh=mesh, **settings)
     hosted, contract = "modules/postgres-external/module.yaml", "contracts/postgres-database.yaml"
     return files | {
-        "mesh.yaml": with_release(files["mesh.yaml"], release),
         APP_ASSIGNMENT: None,
         hosted: bundled_module("postgres-external")[hosted].decode().replace(", source: operator", ""),
         "modules/postgres/module.yaml": bundled_module("postgres")["modules/postgres/module.yaml"].decode(),
@@ -119,7 +116,7 @@ def test_hosted_server_is_local_only_for_existing_bindings():
     def provider(resolution):
         return resolution.bindings["shop@athens", "database"].by
 
-    old = accepted(beside_hosted_server(V0_5))
+    old = accepted(beside_hosted_server(pins={"database": HOSTED}))
     assert provider(old) == provider(accepted(beside_hosted_server(), old.record)) == HOSTED
     assert [each.code for each in resolved(beside_hosted_server())[1]] == ["ambiguous-provider"]
     chosen = beside_hosted_server(mesh="choose: {postgres-database: postgres@sparta}\n")
