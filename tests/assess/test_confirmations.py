@@ -14,15 +14,16 @@ from gitmesh.assess.history import HistoryEvent
 from gitmesh.assess.merge_result import MergeScope, expect_merge, judge_merge
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.verdict import ChangeState, judge
-from gitmesh.core.model.condition import Reason, Severity
+from gitmesh.core.model.condition import MAIN, Reason, Severity
 from gitmesh.core.model.confirmation import Confirmations, CopyConfirmation, CopyState
 from gitmesh.core.model.failed_run import FailedRun
 from gitmesh.core.model.revision import RevisionPart
 from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.report.status.merge_comment import CommentFacts, render_comment
 from gitmesh.report.status.merge_facts import LIVE, label_service
+from gitmesh.report.status.mesh import render
 from gitmesh.trust.vault_index import OUTDATED, IndexSecret, RejectedSecret
-from tests.app.waiting.scripted_nodes import APPROVED, failed, waiting
+from tests.app.waiting.scripted_nodes import APPROVED, failed, waiting, without_confirmations
 from tests.app.waiting.shop_mesh import EDGE, GITEA, HOST, SHOP, reports
 
 SECRET, FILE = f"{SHOP}.licence", "f" * 64
@@ -53,7 +54,7 @@ def with_vault(status, entry, rejected=None):
 
 def test_all_confirmations_make_a_service_live():
     status = with_vault(confirmed(), IndexSecret("a", 2, "current", accepted=FILE[:16]))
-    assert (result_in(status).state, label_service(status, SCOPE, SHOP)) == (ChangeState.DONE, LIVE)
+    assert (result_in(status).state, label_service(status, SHOP)) == (ChangeState.DONE, LIVE)
 
 
 @pytest.mark.parametrize(
@@ -94,11 +95,19 @@ def test_a_rejected_secret_fails_the_change_that_supplied_it(version, since, sta
     assert Overview.of(status).about([SHOP]).wrong == (state is not ChangeState.WAITING)
 
 
-def test_an_older_format_leaves_a_secret_unverified():
-    scope = {"parts": {SHOP: frozenset([RevisionPart.SECRETS])}}
-    result = result_in(reports(formats="0.6.0"), **scope)
-    assert result.state is ChangeState.DONE
-    assert "secret unverified" in render_comment(result, CommentFacts())
+def test_a_change_on_a_node_without_confirmations_is_never_done():
+    result = result_in(without_confirmations(reports(), "athens"))
+    assert (result.state, result.verdict.is_blocked) == (ChangeState.WAITING, True)
+    assert "gitmesh upgrade" in render_comment(result, CommentFacts())
+    assert result_in(without_confirmations(reports(), "sparta")).state is ChangeState.DONE
+
+
+def test_the_status_of_an_old_mesh_names_the_upgrade_once():
+    status = without_confirmations(reports(is_old=True), "athens", "delphi", "sparta")
+    held = waiting(MAIN, Reason.AWAITS_DEPLOY, "is held back: gitmesh upgrade")
+    for each in (status, replace(status, conditions=[held])):
+        assert render(Overview.of(each)).count("gitmesh upgrade") == 1
+    assert not Overview.of(status).wrong
 
 
 @pytest.mark.parametrize(
@@ -116,7 +125,7 @@ def test_a_certificate_belongs_to_its_service(owner, age, part, state, is_suspec
     status = replace(confirmed(routes={} if owner == SHOP else ROUTES, of_edge=[wait]), now=APPROVED + 60)
     result = result_in(status, parts={SHOP: frozenset([part])})
     assert (result.state, result.is_suspect) == (state, is_suspect)
-    assert (label_service(status, SCOPE, SHOP) == LIVE) == (owner != SHOP)
+    assert (label_service(status, SHOP) == LIVE) == (owner != SHOP)
     assert Overview.of(status).about([SHOP]).wrong == (owner == SHOP)
 
 

@@ -10,6 +10,7 @@ from gitmesh.assess.status import MeshStatus, NodeStatus
 from gitmesh.assess.verdict import Outcome, judge
 from gitmesh.cli.output import sync
 from gitmesh.core.model.condition import Condition, Reason, Severity
+from tests.app.waiting.scripted_nodes import with_confirmations
 
 PREVIEW, EDGE, HOST = "shop-pr-1@athens", "caddy@athens", "shop-pr-1.example.org"
 ENDED = Condition(PREVIEW, Reason.CONTAINER_ENDED, "", Severity.FAILED)
@@ -18,7 +19,7 @@ ENDED = Condition(PREVIEW, Reason.CONTAINER_ENDED, "", Severity.FAILED)
 def status_with(condition, previews=(PREVIEW,)):
     node = NodeStatus("athens", 1, assignments={PREVIEW: "failed", EDGE: "applied"}, conditions=[condition])
     services = {PREVIEW: ServiceFacts((f"https://{HOST}",))}
-    return MeshStatus("hellas", 1, "", [node], services=services, previews=previews)
+    return with_confirmations(MeshStatus("hellas", 1, "", [node], services=services, previews=previews))
 
 
 @pytest.mark.parametrize(

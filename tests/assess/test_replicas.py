@@ -27,8 +27,8 @@ from gitmesh.core.model.record import AssignmentRecord, Record, Resource
 from gitmesh.core.model.rollout import LEAD_STAGE, ModuleRollout, Stage
 from gitmesh.core.model.rotation import Phase
 from gitmesh.report.status.mesh import render
+from tests.app.waiting.scripted_nodes import with_confirmations
 from tests.core.replicated import accepted, shop_mesh
-from tests.formats import CURRENT_FORMAT
 
 pytestmark = pytest.mark.rule("B26")
 NOW = 1_800_000_000
@@ -90,7 +90,9 @@ def status_with(*conditions, old=(), uses=USES, idle=None):
     services = {id_: ServiceFacts() for ids in NODES.values() for id_ in ids} | {LEAD: ServiceFacts((URL,))}
     nodes = with_neighbour_reports(nodes, NOW)
     copies = replicated_copies(RECORD)
-    return MeshStatus("hellas", 1, "c" * 40, nodes, now=NOW, uses=uses, services=services, copies=copies)
+    return with_confirmations(
+        MeshStatus("hellas", 1, "c" * 40, nodes, now=NOW, uses=uses, services=services, copies=copies)
+    )
 
 
 def listed(overview):
@@ -318,7 +320,9 @@ def test_single_points_include_what_the_sign_on_needs():
 def test_a_lost_lead_stops_nothing_and_is_replaced_by_a_replica():
     loss = losses_of(["delphi"], list(NODES), RECORD, USES)["delphi"]
     assert (loss.stop, loss.lack, loss.kept) == ([], [], [])
-    assert [each for each in move_steps(loss) if each.startswith("gitmesh")] == [
+    assert [
+        each for each in move_steps(replace(loss, is_restorable=False)) if each.startswith("gitmesh")
+    ] == [
         "gitmesh node revoke delphi --lost",
         "gitmesh move caddy@delphi athens",
         "gitmesh set caddy@athens replicas=",
@@ -329,8 +333,7 @@ def test_a_lost_lead_stops_nothing_and_is_replaced_by_a_replica():
 
 
 def test_a_node_without_data_is_removed_by_one_command_even_without_backups():
-    record = replace(RECORD, formats=CURRENT_FORMAT)
-    stateless, with_data = losses_of(["delphi", "thebes"], list(NODES), record, USES).values()
+    stateless, with_data = losses_of(["delphi", "thebes"], list(NODES), RECORD, USES).values()
     assert move_steps(stateless) == ["gitmesh node remove delphi --to athens --lost"]
     assert with_data.kept and not with_data.is_restorable
 

@@ -25,7 +25,6 @@ from gitmesh.vault.secret_renames import follow_secret_renames
 from gitmesh.vault.state import SecretState, VaultState
 from gitmesh.vault.store import ORPHANED, Store
 from tests.cli.mesh_setup import gitmesh
-from tests.formats import CURRENT_FORMAT
 from tests.vault.helpers import (
     OWN,
     SUPERUSER,
@@ -268,7 +267,6 @@ def gitea_record(**said: str | AssignmentRecord) -> Record:
             f"gitea@{node}": AssignmentRecord(as_) if isinstance(as_, str) else as_
             for node, as_ in said.items()
         },
-        formats=CURRENT_FORMAT,
     )
 
 

@@ -11,7 +11,6 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.secret import Secret
 from gitmesh.vault import store_update
 from gitmesh.vault.store import StoredValue, UnstorableValueError
-from tests.formats import CURRENT_FORMAT
 from tests.stubs import stub
 
 KEY = "shop@athens.key"
@@ -24,7 +23,7 @@ def update_of(takes="never", *, seen=0, may_raise=False, stored=None):
         assignment="shop@athens", kind=SecretKind.MADE, takes=takes, applier=None, of=None, generation=0
     )
     spec.configure_mock(rotation="never" if takes == "never" else "restart", form="hex", length=32, schema={})
-    approved = Mock(secrets={KEY: spec}, record=Mock(formats=CURRENT_FORMAT), slices={"athens": Mock()})
+    approved = Mock(secrets={KEY: spec}, record=Mock(), slices={"athens": Mock()})
     state = Mock(secrets={}, left={}, keys={}, taken={}, seen=(), again=())
     state.recovered = approved.vault.epoch if may_raise else None
     incoming = Mock(held={}, signed={KEY: seen}, highest_version=lambda _: seen)

@@ -55,7 +55,7 @@ _GAPS = {
     GapKind.HISTORY_UNREAD: "main has later commits, which cannot be fetched",
     GapKind.REPLACED: "{subject} now {detail}",
     GapKind.UNREPORTED: "{subject} has not reported yet",
-    GapKind.UNCONFIRMED: "{subject} cannot confirm changes until you run `gitmesh upgrade`",
+    GapKind.UNCONFIRMED: "{subject} cannot confirm changes until you run: gitmesh upgrade",
     GapKind.NOT_RUNNING: "{subject} is not running yet",
     GapKind.NOT_REMOVED: "{subject} is not removed yet",
     GapKind.ROLLING_BACK: "{subject} failed, and its previous version is starting",

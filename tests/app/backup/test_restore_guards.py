@@ -13,6 +13,7 @@ from gitmesh.host.backup.point_source import PointSource
 from gitmesh.host.backup.restic import BackupError, Repository
 from gitmesh.host.data.drivers.base import TransferError
 from tests.app.backup_site import DIARY, NOTES, SHOP, STAGE, STORAGE_PASSWORD, WIKI, site  # noqa: F401 - a fixture
+from tests.app.waiting.scripted_nodes import with_confirmations
 from tests.world import git
 
 # ruff: noqa: F811 - fixtures
@@ -84,7 +85,7 @@ def test_services_run_only_if_a_current_report_has_all_of_them(seq, states, expe
     node = NodeStatus(
         "athens", seq=seq, age=1, assignments=dict(zip((NOTES, WIKI), states.split(), strict=False))
     )
-    assert is_running(MeshStatus("mesh", 2, "", [node]), [NOTES, WIKI]) == expected
+    assert is_running(with_confirmations(MeshStatus("mesh", 2, "", [node])), [NOTES, WIKI]) == expected
 
 
 def test_cancelled_restore_is_no_success(site):

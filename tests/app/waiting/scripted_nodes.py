@@ -8,7 +8,6 @@ from gitmesh.assess.status import APPLIED, STOPPED, MeshStatus, NodeStatus
 from gitmesh.core.model.condition import MAIN, Condition, Severity
 from gitmesh.core.model.confirmation import Confirmations, CopyConfirmation, CopyState
 from gitmesh.core.model.service_outcomes import ConfigResult
-from tests.formats import CURRENT_FORMAT
 
 SEQ, APPROVED = 7, 1_800_000_000
 ROUND_SECONDS = 20
@@ -32,31 +31,39 @@ def waiting(subject, reason, message="is waiting", **fields):
     return Condition(subject, reason, message, Severity.WAITING, APPROVED + 1, **fields)
 
 
-def status(*nodes, formats=CURRENT_FORMAT, **fields):
-    """Return a status. In the current format, a node without `confirmed` confirms what its report shows."""
-    mesh = MeshStatus(
-        "hellas", SEQ, "", nodes, now=APPROVED + 9, approved=APPROVED, formats=formats, **fields
-    )
-    if formats != CURRENT_FORMAT:
-        return mesh
-    nodes = [replace(each, confirmed=each.confirmed or _confirmations(mesh, each)) for each in nodes]
+def status(*nodes, with_pages=(), **fields):
+    mesh = MeshStatus("hellas", SEQ, "", nodes, now=APPROVED + 9, approved=APPROVED, **fields)
+    return with_confirmations(mesh, with_pages)
+
+
+def with_confirmations(mesh, with_pages=()):
+    """Return the status in which a node without `confirmed` confirms what its report shows."""
+    nodes = [
+        replace(each, confirmed=each.confirmed or _confirmations(mesh, each, with_pages))
+        for each in mesh.nodes
+    ]
     return replace(mesh, nodes=nodes)
 
 
-def _confirmations(mesh, node):
-    copies = {id_: _copy_confirmation(mesh, node, id_) for id_ in node.assignments}
+def without_confirmations(mesh, *names):
+    """Return the status in which these nodes report as releases before 0.7.0 did."""
+    return replace(mesh, nodes=[replace(e, confirmed=None) if e.node in names else e for e in mesh.nodes])
+
+
+def _confirmations(mesh, node, with_pages):
+    copies = {id_: _copy_confirmation(node, id_, id_ in with_pages) for id_ in node.assignments}
     edges = {mesh.lead_of(id_) for id_ in node.assignments if serving_version(node, id_) is Serving.CURRENT}
     served = (each for each in mesh.uses if each.route and each.provider in edges)
     return Confirmations(copies, {f"{each.consumer}.{each.requirement}": "" for each in served})
 
 
-def _copy_confirmation(mesh, node, id_):
+def _copy_confirmation(node, id_, has_page):
     state, outcomes = node.assignments[id_], node.outcomes.get(id_)
     has_condition = any(each.subject == id_ for each in node.conditions)
     is_running = state == APPLIED or (has_condition and serving_version(node, id_) is Serving.CURRENT)
     if not is_running:
         return CopyConfirmation("", CopyState.STOPPED if state == STOPPED else CopyState.TRIED)
-    if not (outcomes and id_ in mesh.services and mesh.services[id_].has_page):
+    if not (outcomes and has_page):
         return CopyConfirmation("", CopyState.RUNNING)
     answer = CopyState.ANSWERED if outcomes[-1].result is ConfigResult.HEALTHY else CopyState.UNANSWERED
     return CopyConfirmation("", answer, site_status=outcomes[-1].site_status)

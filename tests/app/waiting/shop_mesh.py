@@ -9,7 +9,6 @@ from gitmesh.assess.status import Use
 from gitmesh.core.model.backup import BackupReport, BackupStatus, Point
 from tests.app.waiting.scripted_nodes import APPROVED, node, runs, status
 from tests.cli.small_mesh import FILES
-from tests.formats import CURRENT_FORMAT
 
 SHOP, GITEA, EDGE, STORE, VAULT = (
     "shop@athens",
@@ -47,7 +46,7 @@ SAVED = BackupReport(
 )
 
 
-def reports(image=NEW, *, formats=CURRENT_FORMAT, has_page=False, **changes):
+def reports(image=NEW, *, is_old=False, has_page=False, **changes):
     """Return a healthy status. Each keyword is a node's name, with the fields that differ on it."""
     nodes = (
         node("athens", backups=SAVED, **runs(SHOP, GITEA)),
@@ -56,8 +55,9 @@ def reports(image=NEW, *, formats=CURRENT_FORMAT, has_page=False, **changes):
     )
     return status(
         *(replace(each, **changes.get(each.node, {})) for each in nodes),
-        formats=formats,
+        is_old=is_old,
+        with_pages=[SHOP] * has_page,
         vault=VAULT,
         uses=[Use(each, "web", EDGE, route=True) for each in (SHOP, GITEA)],
-        services={SHOP: ServiceFacts((f"https://{HOST}",), {"shop": image}, has_page=has_page)},
+        services={SHOP: ServiceFacts((f"https://{HOST}",), {"shop": image})},
     )

@@ -27,7 +27,7 @@ from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
 from gitmesh.images.registry import RemoteImage
 from tests.app.publish.team import Team
 from tests.app.release.scripted_engine import DIGEST, ScriptedEngine
-from tests.app.waiting.scripted_nodes import ScriptedNodes, failed, runs, waiting
+from tests.app.waiting.scripted_nodes import ScriptedNodes, failed, runs, waiting, without_confirmations
 from tests.app.waiting.shop_mesh import (
     ASSIGNMENT,
     EDGE,
@@ -44,7 +44,6 @@ from tests.app.waiting.shop_mesh import (
 )
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.small_mesh import commit, git, write_mesh
-from tests.formats import CURRENT_FORMAT
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
@@ -252,18 +251,35 @@ def test_a_sync_of_the_mesh_requests_every_site(team, site, nodes, code, exit_co
     assert {each.args[0] for each in site.call_args_list} == {HOST, "git.example.org"}
 
 
+@pytest.mark.parametrize("old", ["athens", "delphi"])
+def test_a_sync_ends_without_success_once_an_old_node_has_the_deployment(team, site, nodes, old):
+    nodes.report(without_confirmations(reports(), old))
+    began = nodes.clock
+    done = gitmesh("sync", "shop", f"--repo={team.mesh}", "--format=json")
+    result = json.loads(done.stdout)
+    assert (done.exit_code, result["result"]) == (1, "incomplete") and nodes.clock - began < 120
+    assert [each["subject"] for each in result["unmet"] if each["kind"] == "unconfirmed"] == [old]
+    assert gitmesh("sync", "shop", f"--repo={team.mesh}").stdout.endswith("gitmesh upgrade\n")
+
+
+def test_a_sync_outlasts_the_reports_from_before_an_upgrade(team, site, nodes):
+    behind = reports(athens={"seq": 6, "conditions": [waiting("athens", Reason.AWAITS_PULL)]})
+    nodes.report(*[without_confirmations(behind, "athens")] * 3, reports())
+    assert gitmesh("sync", f"--repo={team.mesh}").exit_code == 0
+
+
 @pytest.mark.parametrize(
-    ("formats", "site_statuses", "scheme", "exit_code"),
+    ("is_old", "site_statuses", "scheme", "exit_code"),
     [
-        pytest.param("0.5.0", [None], "http", 0, id="never requested by its node"),
-        pytest.param(CURRENT_FORMAT, [None], "h2c", 0, id="not requestable by its node"),
-        pytest.param(CURRENT_FORMAT, [500, 500], "http", 0, id="has always answered 500"),
-        pytest.param(CURRENT_FORMAT, [500, None], "http", 1, id="has worked"),
-        pytest.param(CURRENT_FORMAT, [None, 503], "http", 1, id="was under maintenance"),
+        pytest.param(True, [None], "http", 0, id="never requested by its node"),
+        pytest.param(False, [None], "h2c", 0, id="not requestable by its node"),
+        pytest.param(False, [500, 500], "http", 0, id="has always answered 500"),
+        pytest.param(False, [500, None], "http", 1, id="has worked"),
+        pytest.param(False, [None, 503], "http", 1, id="was under maintenance"),
     ],
 )
 def test_a_500_fails_a_sync_only_if_the_page_is_known_to_have_worked(
-    team, site, nodes, *, formats, site_statuses, scheme, exit_code
+    team, site, nodes, *, is_old, site_statuses, scheme, exit_code
 ):
     route = f'"module": "route", "scheme": "{scheme}"'
     contract = MESH[ROUTE].replace("asks:\n", "asks:\n  scheme: {type: string, default: http}\n")
@@ -271,7 +287,7 @@ def test_a_500_fails_a_sync_only_if_the_page_is_known_to_have_worked(
     commit(team.mesh)
     git(team.mesh, "push", "-q")
     outcomes = [ConfigOutcome(1, 1, ConfigResult.HEALTHY, 0, site_status=each) for each in site_statuses]
-    nodes.report(reports(formats=formats, athens={"outcomes": {SHOP: outcomes}}))
+    nodes.report(reports(is_old=is_old, athens={"outcomes": {SHOP: outcomes}}))
     site.side_effect = lambda host, *_, **__: answer(500 if host == HOST else 200)
     done = gitmesh("sync", f"--repo={team.mesh}", "--format=json")
     result = json.loads(done.stdout)

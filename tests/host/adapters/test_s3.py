@@ -30,10 +30,10 @@ from gitmesh.host.adapters.base import Credential, RejectedError
 from gitmesh.host.data.drivers.base import DUMP, PartContext, TransferError
 from gitmesh.host.data.drivers.bucket import BucketSource, BucketTarget
 from gitmesh.host.data.drivers.bucket_archive import (
-    ArchiveWriter,
     list_objects,
     load_archive,
     make_empty_bucket,
+    write_archive,
 )
 from gitmesh.trust.secret import Secret
 from tests.host.adapter_benches import credential
@@ -182,21 +182,16 @@ def test_many_buckets_need_little_space(bench):
     assert 400_000 < used() - before < 4_000_000
 
 
-def test_archive_keeps_names_headers_and_late_changes(bench, tmp_path):
-    app = bench.provision("deleted", "changed", "a b+c%20?#é/日本", "deep/" * 60 + "x")
+def test_archive_keeps_names_and_headers(bench, tmp_path):
+    app = bench.provision("changed", "a b+c%20?#é/日本", "deep/" * 60 + "x")
     bucket, file, blob = dns_label(app.as_), tmp_path / "dump", gzip.compress(os.urandom(11 << 20), 1)
     headers = {"Content-Encoding": "gzip", "Cache-Control": "private", "x-amz-meta-owner": "ada"}
     (tags := Tags.new_object_tags())["kind"] = "photo"
     with bench.adapter.admin_session(bench.backend) as client:
-        with closing(ArchiveWriter(file, bucket)) as writer:
-            assert writer.update(client) == 4
-            client.remove_object(bucket, "deleted")
-            client.put_object(bucket, "changed", BytesIO(blob), len(blob), "image/png", headers, tags=tags)
-            for name in ("empty", "folder/"):
-                client.put_object(bucket, name, BytesIO(), 0)
-            with pytest.raises(TimeoutError):
-                writer.update(client, deadline=0)
-            writer.update(client)
+        client.put_object(bucket, "changed", BytesIO(blob), len(blob), "image/png", headers, tags=tags)
+        for name in ("empty", "folder/"):
+            client.put_object(bucket, name, BytesIO(), 0)
+        write_archive(client, bucket, file)
         make_empty_bucket(client, "copy")
         load_archive(client, "copy", file)
         assert list_objects(client, "copy").keys() == list_objects(client, bucket).keys()
@@ -249,8 +244,7 @@ def test_damaged_archive_is_not_staged(replacement):
 
 
 def save_archive(client, app, file):
-    with closing(ArchiveWriter(file, dns_label(app.as_))) as writer:
-        writer.update(client)
+    write_archive(client, dns_label(app.as_), file)
     return file
 
 

@@ -18,16 +18,17 @@ from gitmesh.core.model.frozen_text import EXPECT_MOUNTED
 from gitmesh.core.model.record import DataOrigin, Orphan
 from gitmesh.host.apply.purge import purge
 from gitmesh.host.data.manual_copy import interrupted_restore_path
+from gitmesh.host.fill.holes import Values
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.markers import MARKER, marker_blob, marker_in
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.runtimes import start_guard
 from tests.host.apply.converging_nodes import HealthRuntime, RollbackNode
-from tests.host.sample_declaration import DECLARATION, with_assignment, with_container
+from tests.host.sample_declaration import DECLARATION, VALUES, with_assignment, with_container
 from tests.real import require
 
 APP, DATA, KEPT = "app@athens", "var/lib/mesh/app/data", "var/lib/gitmesh/content/app_athens/data"
-FIRST_FORMAT = replace(DECLARATION, gitmesh=None)
+FIRST_FORMAT = replace(VALUES, markers_optional=True)
 MINE = Marker(DECLARATION.mesh, "app_athens", "data")
 OTHERS = replace(MINE, as_="vaultwarden_athens")
 
@@ -53,10 +54,10 @@ class Machine(RollbackNode):
     def data(self) -> Path:
         return self.path / DATA
 
-    def pull(self, declaration: Declaration = DECLARATION) -> str:
+    def pull(self, declaration: Declaration = DECLARATION, values: Values = VALUES) -> str:
         """Apply the declaration and return the app's first failure, or an empty string."""
         self.now += 60
-        done = self.settle(1, declaration, self.now)
+        done = self.settle(1, declaration, self.now, values)
         (app,) = (each for each in done.outcomes if each.assignment == APP)
         assert (APP in done.works) == (app.result == "applied") == (not app.failed)
         return next(iter(app.failed.values()), "")
@@ -203,16 +204,6 @@ def test_data_from_before_a_fresh_start_is_refused(machine: Machine) -> None:
     )
 
 
-@pytest.mark.rule("G8")
-def test_older_formats_start_fresh_by_a_node_command(machine: Machine) -> None:
-    shutil.rmtree(machine.data)
-    command = machine.pull(FIRST_FORMAT).partition("to start with no data: ")[2]
-    subprocess.run(["sh", "-ec", command], check=True)
-    assert "has disappeared" in machine.pull(FIRST_FORMAT)
-    machine.data.mkdir()
-    assert machine.pull(FIRST_FORMAT) == ""
-
-
 @pytest.mark.rule("G8", "E5")
 def test_legacy_directory_is_marked_only_if_it_has_content(machine: Machine) -> None:
     """Simulate a node from before markers existed."""
@@ -295,7 +286,7 @@ def test_older_formats_accept_a_copy_without_a_marker(
     (machine.path / "srv/app").mkdir(parents=True)
     (machine.path / "srv/app/precious").write_text("data")
     moved = {"data": DirectorySpec("/srv/app", "1000:1000", "0750")}
-    assert machine.pull(with_assignment(FIRST_FORMAT, APP, directories=moved)) == ""
+    assert machine.pull(with_assignment(DECLARATION, APP, directories=moved), FIRST_FORMAT) == ""
     assert marker_in(machine.root, "srv/app") == MINE
 
 

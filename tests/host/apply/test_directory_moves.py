@@ -334,12 +334,12 @@ def test_older_formats_distinguish_returned_from_stale_copy(
     prepare_return_move(machine)
     delphi = Machine(tmp_path_factory.mktemp("delphi"))
     place = DirectorySpec(f"/{DATA}", "1000:1000", "0750", moving=DataOrigin("sparta", "/srv/app"))
-    assert delphi.pull(with_assignment(FIRST_FORMAT, APP, directories={"data": place}))
+    assert delphi.pull(with_assignment(DECLARATION, APP, directories={"data": place}), FIRST_FORMAT)
     shutil.copytree(machine.data, delphi.data, dirs_exist_ok=True)
-    assert delphi.pull(FIRST_FORMAT) == ""
+    assert delphi.pull(values=FIRST_FORMAT) == ""
     delphi.root.close()
     (delphi.data / MARKER).replace(machine.data / MARKER)
-    assert machine.pull(FIRST_FORMAT) == ""
+    assert machine.pull(values=FIRST_FORMAT) == ""
 
 
 def test_data_confirmation_applies_to_one_wait(machine: Machine) -> None:

@@ -1,4 +1,4 @@
-"""Give real snapshots a twin with the same short ID. Released programs can import this module too.
+"""Give real snapshots a twin with the same short ID.
 
 An ID is the SHA-256 of the encrypted file, so about 80,000 variants of each of two snapshots contain a pair.
 """

@@ -69,7 +69,7 @@ class BucketSite:
     def open(self):
         self.downloads.clear()
         scratch = Path(mkdtemp(dir=self.folder))
-        return closing(buckets.open_bucket(self.spec, KEY, scratch, self.repository, segmented=True))
+        return closing(buckets.SegmentedBucket(self.spec, KEY, scratch, self.repository))
 
     def back_up(self):
         with self.open() as bucket:

@@ -143,7 +143,7 @@ def test_marked_data_is_read_once_after_the_pause(
 @pytest.mark.system
 @pytest.mark.real
 def test_a_marked_directory_needs_no_pause(store: Repository, data: Path) -> None:
-    point = take(store, data, extended=True, live={"data": (WHOLE,)}, pause=lambda: pytest.fail("paused"))
+    point = take(store, data, live={"data": (WHOLE,)}, pause=lambda: pytest.fail("paused"))
     assert (point.files, point.size, point.fallback) == ("", 6, None)
     store.run("forget", *point.needs)
     assert list_points(store, 1) == []
@@ -175,7 +175,7 @@ def test_a_retry_rereads_nothing_and_falls_back(
     scans: list[int] = []
     with fails(BackupCause.TIMEOUT):
         take(store, data, max_pause=0, on_scan=scans.append)
-    point = take(store, data, max_pause=0, previous=scans[-1], extended=True)
+    point = take(store, data, max_pause=0, previous=scans[-1])
     assert [each.unmodified for each in snapshots[:-1]] == [0, 2, 2]
     assert point.fallback and list_points(store, 1) == [point]
 

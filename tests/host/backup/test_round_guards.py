@@ -51,7 +51,7 @@ class Application:
         tables = count(5, -1)
         monkeypatch.setattr(take, "inspect_source", lambda *_: DatabaseFacts(next(tables)))
         monkeypatch.setattr(take, "start_dump", self._start_dump)
-        monkeypatch.setattr("gitmesh.host.backup.buckets.open_bucket", self._open_bucket)
+        monkeypatch.setattr("gitmesh.host.backup.buckets.SegmentedBucket", self._open_bucket)
         monkeypatch.setattr(UnmarkedFiles, "prepare", lambda *_: None)
         monkeypatch.setattr(UnmarkedFiles, "capture", lambda *_: self._step("files"))
         monkeypatch.setattr(UnmarkedFiles, "finish", self._finish_files)
@@ -102,7 +102,6 @@ class Application:
             pause=self._pause,
             max_pause=30,
             in_containers=False,
-            extended=True,
             on_overrun=lambda: self._step("overrun"),
         )
         with RootDir(self.folder) as root:
@@ -150,19 +149,18 @@ def test_a_pause_that_runs_out_gives_a_point_that_is_marked_as_a_fallback(applic
 
 
 @pytest.mark.parametrize(
-    ("step", "error", "is_extended"),
+    ("step", "error"),
     [
-        ("files", TOO_SLOW, False),
-        ("files", BackupError("denied", BackupCause.DENIED), True),
-        ("resume", BackupError("a container ran"), True),
-        ("finish", BackupError("incomplete", BackupCause.DUMP), True),
-        ("live", BackupError("unreadable", BackupCause.UNREADABLE), True),
+        ("files", BackupError("denied", BackupCause.DENIED)),
+        ("resume", BackupError("a container ran")),
+        ("finish", BackupError("incomplete", BackupCause.DUMP)),
+        ("live", BackupError("unreadable", BackupCause.UNREADABLE)),
     ],
 )
-def test_any_other_failure_leaves_no_point(application, step, error, is_extended):
+def test_any_other_failure_leaves_no_point(application, step, error):
     application.errors[step] = error
     with fails_with(error.cause):
-        application.take("data", "first", live={"data": ("media",)}, extended=is_extended)
+        application.take("data", "first", live={"data": ("media",)})
     assert not application.saved
 
 
@@ -170,11 +168,6 @@ def test_dumps_are_taken_again_after_long_uploads(application, monkeypatch):
     monkeypatch.setattr(take, "MAX_LAG_SECONDS", 0)
     application.take("first")
     assert application.steps.count("dump") == 3
-
-
-def test_a_point_for_older_nodes_has_no_part_sizes(application):
-    application.take("first", extended=False)
-    assert not application.manifest.parts
 
 
 @pytest.mark.parametrize(

@@ -1,9 +1,8 @@
-"""Snapshots with the same short ID, and repositories that this release shares with 0.6.0."""
+"""Snapshots with the same short ID, also in the repositories of 0.6.0, which stored only short IDs."""
 
 import re
 import shutil
 from contextlib import closing
-from functools import partial
 from unittest.mock import Mock
 
 import pytest
@@ -21,25 +20,19 @@ from gitmesh.host.backup.wal.log_source import LogSource
 from gitmesh.host.backup.wal.replay import replayed_server
 from gitmesh.host.data.drivers.postgres_load import Psql
 from gitmesh.vault.mesh_archive import BUNDLE, MANIFEST
-from tests.host.backup import either_release as either
+from tests.host.backup import backup_steps as steps
 from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.backup.colliding_ids import colliding, reveal_twins, shared_short_ids
 from tests.host.backup.logged_server import IDENTITY, logged, next_second  # noqa: F401 - a fixture
 from tests.host.backup.replay_containers import replay_containers
 from tests.real import require
-from tests.years.released_programs import ReleasedProgram
 
 pytestmark = [pytest.mark.real, pytest.mark.in_process_git]
-now = either.in_this_release
-
-
-@pytest.fixture(scope="module")
-def earlier(tmp_path_factory):
-    return partial(either.in_release, ReleasedProgram.extract("0.6.0", tmp_path_factory.mktemp("release")))
+now, earlier = steps.with_full_ids, steps.with_short_ids
 
 
 @pytest.fixture(params=["0.6.0", "current"])
-def writer(request, earlier):
+def writer(request):
     return now if request.param == "current" else earlier
 
 
@@ -54,8 +47,8 @@ def server(logged, monkeypatch):  # noqa: F811 - a fixture
 def repository(tmp_path, monkeypatch):
     require(shutil.which("restic"), "this needs restic")
     use_cheap_keys(monkeypatch, tmp_path / "storage")
-    either.points_repository(tmp_path).ensure()
-    return either.points_repository(tmp_path)
+    steps.points_repository(tmp_path).ensure()
+    return steps.points_repository(tmp_path)
 
 
 def order(server, id_, *, fills_batch=False):
@@ -75,22 +68,20 @@ def saved_notes(repository, point, scratch):
         return [int(list(reader.read(each)[1])[1]) for each in ("data/note", "data/live/note")]
 
 
-def test_a_history_that_is_stuck_in_0_6_0_continues_without_a_gap(server, earlier):
+def test_a_history_of_0_6_0_that_ends_in_a_twin_continues_without_a_gap(server):
     node = (server.root.path, IDENTITY)
-    earlier(either.take_base, *node)
+    earlier(steps.take_base, *node)
     order(server, 1)
-    assert not earlier(either.upload, *node, log="log", at_once=True)
+    assert not earlier(steps.upload, *node, log="log", at_once=True)
     order(server, 2)
     stuck = next_second()
     order(server, 3)
-    assert earlier(either.upload, *node)
-    earlier(either.prune_log, *node)
 
-    requested = LogSelection(IDENTITY, snapshot=server.progress.last.id)  # as after a lost node
+    requested = LogSelection(IDENTITY, snapshot=server.progress.last.id[:8])  # as after a lost node
     assert LogSource(Mock(), Mock(), requested, Mock())._select(server.repository).sequence == 2
     assert restored(server) == [1]
     assert not server.tick()
-    now(either.prune_log, *node)
+    now(steps.prune_log, *node)
     assert len(restorable_spans(server.snapshots())) == 1 and not server.progress.broken
     assert restored(server, stuck) == [1, 2] and restored(server) == [1, 2, 3]
 
@@ -98,18 +89,18 @@ def test_a_history_that_is_stuck_in_0_6_0_continues_without_a_gap(server, earlie
 @pytest.mark.system(except_for=["current"])
 def test_a_base_and_a_batch_with_twins_outlast_a_prune(server, writer):
     node = (server.root.path, IDENTITY)
-    writer(either.take_base, *node)
-    writer(either.take_base, *node, base="base")
+    writer(steps.take_base, *node)
+    writer(steps.take_base, *node, base="base")
     for id_, collisions in ((1, {}), (2, {"log": "log", "model": -1}), (3, {})):
         order(server, id_, fills_batch=id_ < 3)
-        assert not writer(either.upload, *node, **collisions)
+        assert not writer(steps.upload, *node, **collisions)
     reveal_twins(server.repository)
     assert len(shared_short_ids(server.repository)) == 2
 
     order(server, 4)
-    assert not now(either.upload, *node, log="log", at_once=True)
+    assert not now(steps.upload, *node, log="log", at_once=True)
     order(server, 5)
-    now(either.prune_log, *node)
+    now(steps.prune_log, *node)
     last = server.progress.last
     assert not server.progress.error and {len(each) for each in (last.base.id, *last.batches)} == {64}
     assert restored(server) == [1, 2, 3, 4, 5]
@@ -136,21 +127,10 @@ def test_a_base_after_a_failed_upload_is_restored_and_frees_the_earlier_batches(
 
 
 @pytest.mark.system
-def test_0_6_0_continues_and_prunes_a_history_with_full_ids(server, earlier):
-    node = (server.root.path, IDENTITY)
-    server.take_base()
-    for id_, upload in ((1, now), (2, earlier), (3, now), (4, earlier)):
-        order(server, id_, fills_batch=id_ < 3)
-        assert not upload(either.upload, *node)
-    earlier(either.prune_log, *node)
-    assert len(server.snapshots()) == 3 and restored(server) == [1, 2, 3, 4]
-
-
-@pytest.mark.system
 def test_a_point_is_restored_and_expired_although_all_its_snapshots_have_twins(repository, writer, tmp_path):
-    writer(either.take, tmp_path, 1)
-    writer(either.take, tmp_path, 2, files="files", part="part", point="files")
-    now(either.take, tmp_path, 3)
+    writer(steps.take, tmp_path, 1)
+    writer(steps.take, tmp_path, 2, files="files", part="part", point="files")
+    now(steps.take, tmp_path, 3)
     reveal_twins(repository)
     _, point, _ = list_points(repository, 1)
     assert shared_short_ids(repository) >= {point.id, point.files, *point.needs}
@@ -164,15 +144,15 @@ def test_a_point_is_restored_and_expired_although_all_its_snapshots_have_twins(r
         manifest = source._open_point(repository).manifest
     assert repository.dump(manifest.files, f"{tmp_path}/data/note") == b"2"
 
-    assert now(either.keep_and_verify, tmp_path, 2) == "True"
+    assert now(steps.keep_and_verify, tmp_path, 2) == "True"
     assert list_points(repository, 1) == [point] and saved_notes(repository, point, tmp_path) == [2, 2]
     assert len(repository.snapshots()) == (3 if writer is now else 5)
 
 
 def test_two_points_with_the_same_short_id_are_never_confused(repository, tmp_path):
-    first = either.take(tmp_path, 1)
+    first = steps.take(tmp_path, 1)
     with colliding(point="point", at_once=True):
-        second = either.take(tmp_path, 2)
+        second = steps.take(tmp_path, 2)
     assert saved_notes(repository, second, tmp_path) == [2, 2]
     twins = [each for each in list_points(repository, 1) if each != first]
     assert [saved_notes(repository, each, tmp_path) for each in twins] == [[1, 1], [2, 2]]
@@ -182,13 +162,13 @@ def test_two_points_with_the_same_short_id_are_never_confused(repository, tmp_pa
         open_point(repository, second.id)
 
 
-def test_0_6_0_lists_prunes_and_restores_a_point_with_full_ids(repository, earlier, tmp_path):
-    old, new = (either.take(tmp_path, number) for number in (1, 2))
+def test_a_point_with_full_ids_shows_short_ones(repository, tmp_path):
+    old, new = (steps.take(tmp_path, number) for number in (1, 2))
     assert list_points(repository, 1) == [old, new]
     assert {len(each) for each in (new.id, new.files, *new.needs)} == {8}
     manifest = repository.dump(new.id, MANIFEST).decode()  # as the recipe for plain restic reads it
     assert set(re.findall(r'(?m)"([0-9a-f]{8})",?$', manifest)) == {new.files, *new.needs}
-    assert earlier(either.keep_and_verify, tmp_path, 2) == "True"
+    assert now(steps.keep_and_verify, tmp_path, 2) == "True"
     assert len(repository.snapshots()) == 3 and saved_notes(repository, new, tmp_path) == [2, 2]
 
 

@@ -4,9 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.app.demo.postgres import find_postgres
+from gitmesh.core.model import codec
 from gitmesh.core.model.wal import PIECES, select_history
 from gitmesh.host.backup.wal.replay import replayed_server
-from gitmesh.host.backup.wal.state import save_target
+from gitmesh.host.backup.wal.state import load_target, save_target
 from gitmesh.host.data.drivers.postgres_load import Psql
 from tests.host.backup.logged_server import logged_server, next_second
 from tests.host.backup.replay_containers import replay_containers
@@ -42,14 +43,15 @@ def restored(server, second=None):
         return list(map(int, Psql(replayed).query("postgres", "SELECT id FROM public.orders ORDER BY id")))
 
 
-def test_pieces_are_cheap_and_replay_in_one_history_with_whole_segments(logged):
+def test_pieces_are_cheap_and_replay_in_one_history_with_whole_segments(logged, monkeypatch):
     logged.sql("CREATE TABLE orders (id int)")
     logged.take_base()
     upload(logged, 1, "SELECT pg_switch_wal()", NOISE)
-    cost, is_split = upload(logged, 2)
+    with monkeypatch.context() as before_0_7_0:
+        before_0_7_0.setattr("gitmesh.host.backup.wal.upload.is_worth_splitting", lambda *_: False)
+        cost, is_split = upload(logged, 2)
     assert cost > 100_000 and not is_split
 
-    save_target(logged.root, replace(logged.target, may_split=True))
     upload(logged, 3)
     second = next_second()
     cost, is_split = upload(logged, 4)
@@ -61,3 +63,11 @@ def test_pieces_are_cheap_and_replay_in_one_history_with_whole_segments(logged):
     logged.server.start()
     assert upload(logged, 6)[1]
     assert restored(logged) == [1, 2, 3, 4, 5, 6]
+
+
+def test_the_target_that_0_7_0_stored_is_read(logged, monkeypatch):
+    encode, target = codec.encode, replace(logged.target, image="postgres")
+    with monkeypatch.context() as patch:
+        patch.setattr(codec, "encode", lambda value: encode(value) | {"may-split": True})
+        save_target(logged.root, target)
+    assert load_target(logged.root, target.identity) == target

@@ -208,6 +208,8 @@ def test_restore_point_brings_the_manual_limit_to_a_new_server(
     where = {"provider": "store@sparta", "address": old.address, "port": old.port}
     spec = DumpSpec(engine=change.kind, image="", name=name, password="", **where)
     use_cheap_keys(monkeypatch, root.path / "storage")
+    if not saves_limits:  # as before 0.5.0
+        monkeypatch.setattr("gitmesh.host.backup.dumps._highest_limit", lambda *_: 0)
     with rest_storage(root.path / "storage") as storage:
         repository = created(replace(storage, cache=root.path / "cache"))
         point = take(
@@ -215,7 +217,6 @@ def test_restore_point_brings_the_manual_limit_to_a_new_server(
             root.path / "data",
             manifest=Manifest(assignment="app@athens", commit="c"),
             databases={"database": (spec, KEY)},
-            saves_limits=saves_limits,
         )
         assert (b"connection-limit" in repository.dump(point.id, MANIFEST)) == saves_limits
         part = Part("database", Endpoint(Storage.POINT, "athens", point.id), change.endpoint(NEW))

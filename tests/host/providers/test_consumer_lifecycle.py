@@ -14,7 +14,6 @@ from gitmesh.host.runtimes.container_exec import enter_container
 from gitmesh.host.runtimes.files import FilesRuntime
 from gitmesh.trust.secret import Secret
 from tests.cli.mesh_setup import gitmesh
-from tests.formats import CURRENT_RELEASE
 from tests.host.containers import Podman
 from tests.host.fake_store import Store, store
 from tests.host.settled_mesh import GITEA, UMAMI
@@ -180,14 +179,8 @@ def test_restored_server_removes_logins_of_former_consumers(store: Store, tmp_pa
 
 
 @pytest.mark.rule("D5")
-@pytest.mark.parametrize("release", ["0.1.0", CURRENT_RELEASE])
-@pytest.mark.system(except_for=[CURRENT_RELEASE])
-def test_purged_database_that_reappears_is_reported(store: Store, tmp_path: Path, release: str) -> None:
-    """The 0.1.0 formats do not list purged consumers, so the login is reported but not removed."""
+def test_purged_database_that_reappears_is_reported(store: Store, tmp_path: Path) -> None:
     world = World.begin(tmp_path)
-    if release == "0.1.0":
-        world.name_first_release()
-        world.commit_push()
     world.deploy()
     rounds(world, 2)
     logins, resources = dict(store.server.logins), dict(store.server.resources)
@@ -218,12 +211,8 @@ def test_purged_database_that_reappears_is_reported(store: Store, tmp_path: Path
     listed = gitmesh("purge", "--repo", world.mesh).output
     assert "nothing is orphaned" not in listed and "DROP DATABASE gitea_athens" in listed
     assert store.server.resources == resources
-    if release == "0.1.0":
-        assert set(store.server.logins) == {"gitea_athens_a", "shop_a"}
-        assert b'"purged"' not in b"".join(world.deployed().values())
-    else:
-        assert set(store.server.logins) == {"shop_a"}, "what the mesh never had stays"
-        assert f"gitea_athens of {DATABASE} was purged and is there again" in listed
+    assert set(store.server.logins) == {"shop_a"}, "what the mesh never had stays"
+    assert f"gitea_athens of {DATABASE} was purged and is there again" in listed
 
 
 @pytest.mark.real

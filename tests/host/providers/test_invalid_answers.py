@@ -25,7 +25,7 @@ from gitmesh.host.runtimes.container_exec import ContainerShell
 from gitmesh.repo.load.commit import load
 from gitmesh.trust.secret import Secret
 from tests.authoring.guide import documented_examples
-from tests.formats import CURRENT_FORMAT
+from tests.host.sample_declaration import with_assignment
 from tests.template import template
 
 DESK, VALID, TOKEN = "desk@sparta", "0123456789abcdef", "0" * 24
@@ -38,9 +38,7 @@ FAULTS = [
 ]
 
 
-def declare(
-    formats=CURRENT_FORMAT, *, node="athens", issues=False, reads=True, fixed=False, narrow=False, pair=False
-):
+def declare(is_old=False, *, node="athens", issues=False, reads=True, fixed=False, narrow=False, pair=False):
     """Return the declaration of sparta, where the guide's `desk` serves `notes` on `node`."""
     (files,) = (
         each for each in documented_examples("how-to/providers.md") if b"desk" in b"".join(each.values())
@@ -55,7 +53,15 @@ def declare(
     for old, new in (edits | ({} if reads else {b"${tickets:id}": b"none"})).items():
         files = {path: blob.replace(old, new) for path, blob in files.items()}
     mesh, _ = load(template() | files | {f"assignments/{node}/notes.yaml": b""})
-    return build_declarations(replace(resolve(mesh, Record()), formats=formats))["sparta"]
+    declaration = build_declarations(resolve(mesh, Record()))["sparta"]
+    if is_old:  # before 0.5.0, a provider was not told the schemas
+        provides = declaration.assignments[DESK].provides
+        unaware = {
+            name: replace(each, consumers=tuple(replace(one, answer_schemas={}) for one in each.consumers))
+            for name, each in provides.items()
+        }
+        return with_assignment(declaration, DESK, provides=unaware)
+    return declaration
 
 
 class DeskNode:
@@ -99,7 +105,7 @@ class DeskNode:
 @pytest.mark.parametrize("issues", [False, True], ids=["generated", "issued"])
 @pytest.mark.parametrize("is_stored", [False, True], ids=["new", "stored"])
 def test_invalid_answer_fails_the_provider_until_it_is_fixed(tmp_path, is_stored, issues):
-    old, new = declare("0.4.0", issues=issues), declare(issues=issues)
+    old, new = declare(is_old=True, issues=issues), declare(issues=issues)
     fixed = declare(issues=issues, fixed=True)
     for fault, field in FAULTS:
         node = DeskNode(tmp_path, issues=issues)
@@ -114,12 +120,12 @@ def test_invalid_answer_fails_the_provider_until_it_is_fixed(tmp_path, is_stored
 
 def test_a_stored_invalid_answer_is_not_given_to_the_fixed_program(tmp_path):
     node = DeskNode(tmp_path)
-    assert node.pull(declare("0.4.0"), FAULTS[0][0]) == ([], {"id": "nonsense"})
+    assert node.pull(declare(is_old=True), FAULTS[0][0]) == ([], {"id": "nonsense"})
     assert node.pull(declare(), REUSE) == ([], {"id": VALID})
 
 
 def test_the_new_format_does_not_provision_again(tmp_path):
-    node, old, new = DeskNode(tmp_path), declare("0.4.0"), declare()
+    node, old, new = DeskNode(tmp_path), declare(is_old=True), declare()
     assert "answer-schemas" not in json.dumps(encode_document(old))
     jsonschema.validate(encode_document(new), json.loads((asset("schemas") / "declaration.json").read_text()))
     node.pull(old, REUSE)
@@ -127,7 +133,7 @@ def test_the_new_format_does_not_provision_again(tmp_path):
 
 
 def test_released_formats_validate_answers_for_local_consumers(tmp_path):
-    failed, _ = DeskNode(tmp_path).pull(declare("0.4.0", node="sparta"), FAULTS[0][0])
+    failed, _ = DeskNode(tmp_path).pull(declare(is_old=True, node="sparta"), FAULTS[0][0])
     assert [subject for subject, _ in failed] == [DESK]
 
 
@@ -136,12 +142,12 @@ def test_an_answer_that_nobody_reads_is_not_validated(tmp_path):
 
 
 @pytest.mark.parametrize("answer", ['"u\\u0308"', '"\\ud800"', "1.5", "NaN", str(2**53), "[" * 63 + "]" * 63])
-@pytest.mark.parametrize("formats", ["0.4.0", CURRENT_FORMAT])
-def test_an_answer_that_cannot_be_signed_fails_only_its_provider(tmp_path, formats, answer):
+@pytest.mark.parametrize("is_old", [True, False])
+def test_an_answer_that_cannot_be_signed_fails_only_its_provider(tmp_path, is_old, answer):
     node = DeskNode(tmp_path)
-    failed, published = node.pull(declare(formats), f"""printf %s '{answer}' > "$2/answer/id.json" """)
+    failed, published = node.pull(declare(is_old), f"""printf %s '{answer}' > "$2/answer/id.json" """)
     assert [subject for subject, _ in failed] == [DESK] and published is None
-    assert node.pull(declare(formats, fixed=True), REUSE) == ([], {"id": VALID})
+    assert node.pull(declare(is_old, fixed=True), REUSE) == ([], {"id": VALID})
 
 
 def narrowed_node(folder):

@@ -1,12 +1,13 @@
 """The manual's provisioner removes and purges `memos` by its served name, and never harms `notes`."""
 
 import json
-import re
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.host.adapters.base import UNKNOWN_VALUE
 from gitmesh.host.node.state import PROGRAM_INPUTS, SERVED
+from gitmesh.host.providers.program_inputs import with_stored_inputs
 from gitmesh.host.runtimes.files import FilesRuntime
 from tests.authoring.guide import documented_examples
 from tests.catalogue.desk_mesh import CONSUMER, CONTRACT, PROGRAM, PROVIDER, Mesh, desk_shell
@@ -24,7 +25,7 @@ TOLERANT = 'name=$(cat "$input/serves/space" || true); echo "$verb $name" >> "$d
 class Desk(Mesh):
     """The manual's mesh with a second consumer, and spaces named `app_IDENTITY`."""
 
-    def __init__(self, folder, read_name=TOLERANT, format_=None):
+    def __init__(self, folder, read_name=TOLERANT):
         super().__init__(folder / "mesh", ("delphi", "sparta", "athens"))
         self.node = self.world.root("sparta")
         (example,) = (each for each in documented_examples("how-to/providers.md") if PROGRAM in each)
@@ -37,9 +38,6 @@ class Desk(Mesh):
         self.world.write("assignments/athens/idle.yaml", "")
         self.edit(PROVIDER, "${consumer:as}", "app_${consumer:as}")
         self.edit(PROGRAM, READ_NAME, read_name)
-        if format_:
-            settings = re.sub(r"(?m)^gitmesh:.*\n", "", (self.world.mesh / "mesh.yaml").read_text())
-            self.world.write("mesh.yaml", f"{settings}gitmesh: '{format_}'\n")
         assert self.deploy() == []
 
     def edit(self, path, old, new):
@@ -83,7 +81,20 @@ class Desk(Mesh):
 
 
 BOTH = {"app_memos_athens", "app_notes_athens"}
-FORMATS = pytest.mark.parametrize("format_", [None, "0.6.0"], ids=["current", "0.6.0"])
+
+
+@pytest.fixture(params=[False, True], ids=["current", "0.6.0"])
+def lacks_inputs(request, monkeypatch):
+    """Return whether the node reads its declaration as one from before 0.7.0, which listed no inputs."""
+
+    def without_inputs(consumer, spec, provision, *rest, **options):
+        return with_stored_inputs(consumer, spec, replace(provision, inputs=None), *rest, **options)
+
+    if request.param:
+        monkeypatch.setattr("gitmesh.host.providers.deprovision.with_stored_inputs", without_inputs)
+    return request.param
+
+
 BY_IDENTITY = 'name=app_$(cat "$input/as")'
 
 
@@ -126,10 +137,9 @@ def test_purge_of_an_unknown_name_deletes_nothing_until_the_consumer_has_returne
     assert desk.spaces() == {"app_notes_athens"}
 
 
-@FORMATS
 @pytest.mark.system(except_for=["current"])
-def test_program_that_reads_only_the_identity_purges_an_unknown_consumer(tmp_path, format_):
-    desk = Desk(tmp_path, f"{BY_IDENTITY}  # desk serves /tasks/ to whoever asks", format_)
+def test_program_that_reads_only_the_identity_purges_an_unknown_consumer(tmp_path, lacks_inputs):
+    desk = Desk(tmp_path, f"{BY_IDENTITY}  # desk serves /tasks/ to whoever asks")
     desk.remove(MEMOS)
     desk.forget_inputs()
     assert desk.purge("o1") == []
@@ -174,9 +184,8 @@ def test_unchanged_program_keeps_the_old_name_of_a_renamed_field(tmp_path):
     assert desk.spaces() == {"app_notes_athens"}
 
 
-@FORMATS
-def test_orphans_of_an_older_release_lose_their_logins_and_keep_their_data(tmp_path, format_):
-    desk = Desk(tmp_path, format_=format_)
+def test_orphans_of_an_older_release_lose_their_logins_and_keep_their_data(tmp_path, lacks_inputs):
+    desk = Desk(tmp_path)
     logins = desk.logins()
     desk.remove(MEMOS, NOTES)
     desk.forget_inputs()
@@ -185,7 +194,7 @@ def test_orphans_of_an_older_release_lose_their_logins_and_keep_their_data(tmp_p
         (desk.node / "desk/tokens" / name).write_text(content)
     for each in desk.node.glob("desk/gitmesh-done.*"):
         each.unlink()
-    if format_:  # it does not tell the node which inputs are names
+    if lacks_inputs:  # it does not tell the node which inputs are names
         assert "serves/space" in desk.purge_line("o1")
     else:
         assert desk.purge("o1") == ["provider-refused"]
@@ -193,15 +202,15 @@ def test_orphans_of_an_older_release_lose_their_logins_and_keep_their_data(tmp_p
     assert desk.calls() == {f"{verb} {UNKNOWN_VALUE}" for verb in ("retire", "remove", "purge")}
 
 
-def test_purge_is_refused_if_a_computed_file_name_would_have_no_placeholder(tmp_path):
-    desk = Desk(tmp_path, 'name=$(cd "$input"/serves && cat space || true)', "0.6.0")
+@pytest.mark.parametrize("lacks_inputs", [True], indirect=True)
+def test_purge_is_refused_if_a_computed_file_name_would_have_no_placeholder(tmp_path, lacks_inputs):
+    desk = Desk(tmp_path, 'name=$(cd "$input"/serves && cat space || true)')
     desk.remove(MEMOS, NOTES)
     desk.forget_inputs()
     assert desk.purge("o1") == ["provider-refused"]
     assert desk.spaces() == BOTH
 
 
-@FORMATS
 @pytest.mark.parametrize(
     ("read_name", "removed", "left"),
     [
@@ -212,9 +221,9 @@ def test_purge_is_refused_if_a_computed_file_name_would_have_no_placeholder(tmp_
 )
 @pytest.mark.system(except_for=["by served name-*"])
 def test_program_in_the_image_purges_an_unknown_consumer_with_a_caveat(
-    tmp_path, format_, read_name, removed, left
+    tmp_path, lacks_inputs, read_name, removed, left
 ):
-    desk = Desk(tmp_path, read_name, format_)
+    desk = Desk(tmp_path, read_name)
     desk.edit(PROVIDER, "command: [/opt/mesh/provision]", "command: [/usr/bin/provision]")
     assert desk.deploy() == desk.remove(*removed) == []
     desk.forget_inputs()
@@ -222,7 +231,6 @@ def test_program_in_the_image_purges_an_unknown_consumer_with_a_caveat(
     assert desk.spaces() == left
 
 
-@FORMATS
 @pytest.mark.parametrize("removed", [[MEMOS], [MEMOS, NOTES]], ids=["beside a consumer", "beside an orphan"])
 @pytest.mark.parametrize(
     "program",
@@ -234,10 +242,10 @@ def test_program_in_the_image_purges_an_unknown_consumer_with_a_caveat(
 )
 @pytest.mark.system
 def test_text_of_a_bundled_program_does_not_prevent_the_purge_of_an_old_orphan(
-    tmp_path, format_, removed, program
+    tmp_path, lacks_inputs, removed, program
 ):
     text = (PROJECT / program).read_text()
-    desk = Desk(tmp_path, f"{BY_IDENTITY}\n: <<'UNUSED'\n{text}\nUNUSED", format_)
+    desk = Desk(tmp_path, f"{BY_IDENTITY}\n: <<'UNUSED'\n{text}\nUNUSED")
     desk.edit(CONTRACT, "fields:", "asks: {domain: {type: string, default: example.org}}\nfields:")
     assert desk.deploy() == desk.remove(*removed) == []
     desk.forget_inputs()
@@ -262,9 +270,8 @@ def replace_memos(desk):
     assert desk.remove(MEMOS) == []
 
 
-@FORMATS
-def test_removed_consumer_does_not_harm_the_one_that_took_its_name(tmp_path, format_):
-    desk = Desk(tmp_path, format_=format_)
+def test_removed_consumer_does_not_harm_the_one_that_took_its_name(tmp_path, lacks_inputs):
+    desk = Desk(tmp_path)
     ask_for_the_same_name(
         desk, "asks: {name: {type: string}, size: {type: integer, default: 1}}\nunique: [name]"
     )
@@ -279,7 +286,7 @@ def test_removed_consumer_does_not_harm_the_one_that_took_its_name(tmp_path, for
     assert {"retire shop", f"remove {UNKNOWN_VALUE}"} <= (calls := desk.calls())
     assert "remove shop" not in calls
     assert set(desk.logins()) == {"heir_athens_a"}
-    if format_:
+    if lacks_inputs:
         assert "asks/name" in desk.purge_line("o2")
     else:
         assert desk.purge("o2") == ["provider-refused"]

@@ -30,7 +30,6 @@ from gitmesh.report.web.pages import SiteRenderer
 from gitmesh.trust.secret import Secret
 from tests.cli.mesh_setup import gitmesh
 from tests.core.model.recorded_crashes import recorded
-from tests.formats import CURRENT_RELEASE
 from tests.host.runtimes.journal_entries import journal_of
 from tests.report.web.conftest import snapshot_of
 from tests.world import World
@@ -84,10 +83,10 @@ def release(world, greeting=None):
     return world.pull("athens", world.pass_time(150))
 
 
-def roll_back(world, formats, **settings):
-    for key, value in {"gitmesh": formats, **settings}.items():
+def roll_back(world, **settings):
+    for key, value in settings.items():
         world.edit("mesh.yaml", [key], value)
-        release(world, "good")
+    release(world, "good")
     return release(world, "bad")
 
 
@@ -103,7 +102,7 @@ def reported_rollback(world):
 @pytest.mark.in_process_git
 def test_only_the_status_of_a_service_shows_its_excerpt(world, tmp_path, monkeypatch):
     monkeypatch.delenv("CI", raising=False)
-    pulled = roll_back(world, CURRENT_RELEASE, **{"error-excerpts": True})
+    pulled = roll_back(world, **{"error-excerpts": True})
     report = last_report(world)
     assert PERSONAL in str(report) and CrashingRuntime.secret not in str(report)
 
@@ -144,13 +143,6 @@ def test_only_the_status_of_a_service_shows_its_excerpt(world, tmp_path, monkeyp
 
 @pytest.mark.integration
 @pytest.mark.in_process_git
-def test_older_readers_are_not_sent_the_run(world):
-    roll_back(world, "0.5.0")
-    assert reported_rollback(world).lines and reported_rollback(world).run is None
-
-
-@pytest.mark.integration
-@pytest.mark.in_process_git
 def test_a_scheduled_job_is_quoted_once_the_setting_is_on_which_restarts_nothing(world, monkeypatch):
     unit = "hellas.web.nightly.job.service"
     entries = journal_of([PERSONAL, *["loading"] * 99, *recorded("ruby-boot")])
@@ -175,7 +167,7 @@ def test_a_scheduled_job_is_quoted_once_the_setting_is_on_which_restarts_nothing
 def test_a_secret_of_the_previous_deployment_is_masked(world, monkeypatch):
     monkeypatch.setattr("gitmesh.host.fill.redact._mask_likely_secrets", str)  # as for a plain word
     monkeypatch.setattr("gitmesh.credentials.masking.mask_credentials", lambda text, **_: text)
-    roll_back(world, CURRENT_RELEASE)
+    roll_back(world)
     output = health_from_journal(journal_of([f"refused {CrashingRuntime.secret}"]), "hellas.web.web.service")
     healthy = Health(HealthState.HEALTHY)
     monkeypatch.setattr(CrashingRuntime, "health", lambda _, __, name: output if name == "web" else healthy)

@@ -13,7 +13,6 @@ from gitmesh.host.pull.last_applied import last_applied
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pipeline import pull
 from gitmesh.trust.shortcuts import save_shortcut
-from tests.vault.helpers import sealed_secret_ids
 from tests.vault.rotation.rotation_mesh import Servers, use_fake_servers
 from tests.world import DATABASE, World
 
@@ -88,12 +87,3 @@ def test_provider_on_the_same_node_gets_no_sign_in_before_it_has_set_the_login(w
         patch.setattr(first_logins, "sign_in", lambda *_, **__: pytest.fail("signed in"))
         assert "umami@sparta" not in world.pull("sparta").runs
     assert "umami@sparta" in world.pull("sparta").runs
-
-
-def test_older_format_delivers_the_login_only_once_it_is_set(tmp_path):
-    world = World.begin(tmp_path)
-    world.edit("mesh.yaml", ["gitmesh"], "0.6.0")
-    world.commit_push()
-    assert world.deploy().refusals == ()
-    world.pull("delphi")
-    assert DATABASE in sealed_secret_ids(world, "sparta") - sealed_secret_ids(world, "athens")

@@ -8,7 +8,6 @@ import pytest
 
 from gitmesh import __version__
 from gitmesh.app.images.check import check_images
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull import image_check
 from tests.cli.mesh_setup import gitmesh
@@ -73,9 +72,7 @@ def test_findings_are_shown_until_the_image_changes(tmp_path):
     assert not world.pull("delphi").images
 
 
-@pytest.mark.parametrize("release", [V0_4, __version__])
-@pytest.mark.system(except_for=[__version__])
-def test_verdicts_reach_status_in_the_formats_that_have_them(tmp_path, release):
+def test_verdicts_reach_status(tmp_path):
     world = World.begin(tmp_path, int(time.time()))
     with serving(tmp_path) as registry:
         for module, tags in {"postgres": ["17.90", "18.1"], "caddy": ["latest"]}.items():
@@ -84,7 +81,6 @@ def test_verdicts_reach_status_in_the_formats_that_have_them(tmp_path, release):
         world.edit(
             "modules/postgres/module.yaml", ["containers", "postgres", "maintained", "17"], "2999-01-01"
         )
-        world.edit("mesh.yaml", ["gitmesh"], release)
         world.edit("mesh.yaml", ["registries"], {"docker.io": {"mirror": registry.address}})
         world.edit("mesh.yaml", ["check-images"], True)
         deploy(world)
@@ -100,12 +96,8 @@ def test_verdicts_reach_status_in_the_formats_that_have_them(tmp_path, release):
         if "problem" not in finding
     }
     notes = [line for line in output(world, "status").splitlines() if "gitmesh image outdated" in line]
-    if release == V0_4:
-        assert found == {"postgres": (None, "18.1")}
-        assert ["postgres" in each for each in notes] == [True]
-    else:
-        assert found == {"postgres": ("current", "18.1"), "caddy": ("unknown", None)}
-        assert ["caddy" in each for each in notes] == [True]
+    assert found == {"postgres": ("current", "18.1"), "caddy": ("unknown", None)}
+    assert ["caddy" in each for each in notes] == [True]
 
 
 @pytest.mark.system

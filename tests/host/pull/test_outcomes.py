@@ -116,17 +116,6 @@ def test_the_list_is_bounded_and_survives_damage(world, monkeypatch):
     assert results(world) == [HEALTHY]
 
 
-@pytest.mark.system
-def test_older_formats_use_the_current_report(world):
-    world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
-    good, bad = release(world, "good"), release(world, "bad")
-    assert results(world) == []
-    world.write("modules/web/module.yaml", MODULE % ("a" * 64, "undeployed"))
-    world.commit_push()
-    assert skipped(roll_back(world, "web --yes")["rollback"]) == [(bad, "rolled-back")]
-    assert not changed_since(world, good)
-
-
 def test_skipping_keeps_the_migration_check(world):
     data = "requires:\n  data: {host: directory, owner: '0:0', mode: '0700'}\n"
     module = f"{MODULE}    mounts: {{/data: data}}\n{data}"

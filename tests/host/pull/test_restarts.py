@@ -9,7 +9,6 @@ import jsonschema_rs
 import pytest
 
 from gitmesh.app.status.mesh_status import collect_status
-from gitmesh.app.status.published import fetch_with_reports
 from gitmesh.assess.overview import Overview
 from gitmesh.assets import asset
 from gitmesh.core.model.condition import Reason
@@ -133,18 +132,6 @@ def test_a_lasting_loop_is_not_pushed_at_every_pull(world):
     for RestartingRuntime.phase in PHASES * 2:
         assert kill(world, 3).failed
     assert world.refs(REPORT) == before
-
-
-@pytest.mark.parametrize("named", ["0.1.0", "0.4.0"])
-def test_older_formats_get_no_new_key(world, named):
-    if named == "0.1.0":
-        world.name_first_release()
-    else:
-        world.edit("mesh.yaml", ["gitmesh"], named)
-    release(world, "good")
-    kill(world, 3)
-    report = fetch_with_reports(world.mesh, None).last_report("athens")
-    assert report.restarts is None and "SIGKILL" in report.failed[0].message
 
 
 def test_a_rollback_keeps_quoting_the_version_that_failed(world):

@@ -154,10 +154,6 @@ def test_a_500_fails_only_if_the_page_has_worked(world, site):
     assert outcome_of("broken", 500) == ("failed", "site-failing", None)
     assert gitmesh("status", "web", "--repo", str(world.mesh)).exit_code == 1
 
-    world.edit("mesh.yaml", ["gitmesh"], "0.5.0")
-    release(world, "older-format")
-    assert {each.site_status for each in athens(world).outcomes["web@athens"]} == {None}
-
 
 def test_a_broken_page_stays_broken_after_its_working_configuration_is_forgotten(world, site, monkeypatch):
     monkeypatch.setattr("gitmesh.host.apply.outcome_log.MAX_OUTCOMES", 2)
@@ -312,12 +308,12 @@ def test_a_lead_that_cannot_record_its_page_proves_nothing(world, monkeypatch):
     assert not roll_out(world, "second")
 
 
-def test_an_upgrade_keeps_earlier_outcomes(world, site):
+def test_an_upgrade_keeps_earlier_outcomes(world, site, monkeypatch):
     site.status = 502
-    world.edit("mesh.yaml", ["gitmesh"], "0.5.0")
-    release(world, "old")
-    world.edit("mesh.yaml", ["gitmesh"], "0.6.0")
-    release(world, "old")
+    with monkeypatch.context() as before_0_6_0:
+        before_0_6_0.setattr("gitmesh.core.declare.assignment_spec.site_spec", lambda *_: None)
+        before_0_6_0.setattr("gitmesh.host.pull.steps.report.declares_sites", lambda _: False)
+        release(world, "old")
     world.edit("assignments/sparta/postgres.yaml", ["values", "env.A"], "1")
     release(world, "old")
     assert results(world) == ["healthy"]

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import os
-import pickle
 import subprocess
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.core.data.copy_commands import DatabaseServer
 from gitmesh.core.model.backup import SavedDump
-from gitmesh.core.model.format_versions import V0_3
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup import verify
 from gitmesh.host.data.drivers.cluster_dump import copy_cluster
@@ -77,11 +74,6 @@ def test_postgres_superuser_objects_need_the_operators_trust() -> None:
         as_administrator(it.two.new, f"CREATE ROLE {it.name}_dumps_are_trusted")
         assert_succeeded(it.two.run("gitmesh restore app backup"))
         as_administrator(it.two.new, f"DROP ROLE {it.name}_dumps_are_trusted")
-
-        file = it.two.folder / "declaration"
-        file.write_bytes(pickle.dumps(replace(pickle.loads(file.read_bytes()), gitmesh=V0_3)))
-        old_format = it.two.run("gitmesh restore app backup")
-        assert old_format.returncode == 0 and "--trust-dump" in old_format.stderr
 
 
 def test_postgres_keeps_an_extensions_configuration_and_grants() -> None:

@@ -10,7 +10,6 @@ from gitmesh.trust.documents import Confirm, NodeState, Recipient, SecretRole
 from gitmesh.trust.vault_index import encode_version
 from gitmesh.vault.rotate import RotationDriver, slots_to_keep
 from gitmesh.vault.state import SecretState
-from tests.formats import CURRENT_FORMAT
 
 SECRET, SERVER, NOW = "shop@lead.login", "postgres@server", 100_000
 A1, B2 = SecretVersion("a", 1), SecretVersion("b", 2)
@@ -33,7 +32,7 @@ def driver(before=None, *, requested=False, revoked=(), entry=None, **changes):
     shop = AssignmentRecord(as_="shop", replicas={"one": {}, "two": {}}, **entry or {})
     approved = Mock(
         secrets={SECRET: Mock(**spec | changes)},
-        record=Record(assignments={"shop@lead": shop}, formats=CURRENT_FORMAT),
+        record=Record(assignments={"shop@lead": shop}),
         slices={
             node: Mock(state=NodeState.REVOKED if node in revoked else NodeState.ACTIVE) for node in roles
         },

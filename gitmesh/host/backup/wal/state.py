@@ -113,7 +113,7 @@ def load_target(root: RootDir, identity: str) -> LogTarget | None:
     try:
         sealed = root.read(f"{target_folder(identity)}/{TARGET_FILE}")
         stored = json.loads(_node_key(root).open(sealed))
-        stored.pop("may_split", None)  # from 0.7.0, whose target serves until the next pull
+        stored.pop("may-split", None)  # from 0.7.0, whose target serves until the next pull
         return codec.decode(LogTarget, stored)
     except (FileNotFoundError, ValueError, codec.DecodeError, InvalidKeyError):
         return None

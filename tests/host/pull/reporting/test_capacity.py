@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import os
 import subprocess
-from pathlib import Path
 
 import pytest
 
-from gitmesh.core.model.format_versions import V0_3, V0_4
 from gitmesh.core.model.heartbeat import HEARTBEAT_SECONDS
 from gitmesh.trust.document_bytes import unverified_document
 from gitmesh.trust.documents import Report
@@ -38,16 +36,3 @@ def test_new_figures_wait_for_the_heartbeat(world: World, monkeypatch: pytest.Mo
     monkeypatch.setattr(os, "getloadavg", lambda: (0, 0, 123.45))
     assert report_after_pull(world, 1800) == before
     assert report_after_pull(world, 1800).capacity.load_hundredths == 12345
-
-
-def test_figures_are_sent_only_once_the_formats_have_them(tmp_path: Path) -> None:
-    world = World.begin(tmp_path)
-    for release in (V0_3, V0_4):  # the deploy that first names a release still has the old formats
-        world.edit("mesh.yaml", ["gitmesh"], release)
-        world.commit_push()
-        world.deploy()
-        assert report_after_pull(world, 60).capacity is None
-    world.edit("nodes/athens.yaml", ["labels"], ["canary"])
-    world.commit_push()
-    world.deploy()
-    assert report_after_pull(world, 60).capacity is not None

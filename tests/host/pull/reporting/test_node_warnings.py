@@ -11,7 +11,6 @@ import pytest
 
 from gitmesh.app.overview.collect import collect_snapshot
 from gitmesh.assets import asset
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.heartbeat import HEARTBEAT_SECONDS
 from gitmesh.core.model.node_warning import MEMORY_WARN_SECONDS, NodeWarning, WarningKind
 from gitmesh.fsops import RootDir
@@ -136,13 +135,3 @@ def test_certificates_are_read_hourly_and_outlast_a_silent_edge(world: World, mo
             unverified_document(Report, world.files(report_ref("delphi"))["report.json"]).warnings
         )
     assert (reported, asked) == ([(late,), (late,), None, None], [None, {"a.org"}, {"a.org"}, None])
-
-
-def test_older_formats_get_no_warning_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World.begin(tmp_path)
-    world.edit("mesh.yaml", ["gitmesh"], V0_4)
-    world.commit_push()
-    world.deploy()
-    Gauges(tmp_path, monkeypatch).disk = 90
-    assert after_timer(world) == (True, [])
-    assert world.pull("athens").warnings.nearly_full

@@ -1,11 +1,10 @@
-"""Backup operations that this release and 0.6.0 can both run, on the same files."""
+"""Backup operations that store full snapshot IDs, or short ones as 0.6.0 did."""
 
-import os
-import subprocess
-import sys
+import re
 import time
 from contextlib import nullcontext
 from pathlib import Path
+from unittest.mock import patch
 
 from gitmesh.core.model.backup import DAY, Manifest, Point
 from gitmesh.fsops import RootDir
@@ -14,30 +13,27 @@ from gitmesh.host.backup.restic import BackupStorage, Repository
 from gitmesh.host.backup.state import SCRATCH
 from gitmesh.host.backup.take import PointRequest, take_point
 from gitmesh.host.backup.verify import verify_point
+from gitmesh.host.backup.wal import base as wal_base
+from gitmesh.host.backup.wal import upload as wal
 from gitmesh.trust.secret import Secret
 from tests.host.backup.colliding_ids import colliding
 
-try:
-    from gitmesh.host.backup.wal import base as wal_base
-    from gitmesh.host.backup.wal import upload as wal
-except ImportError:  # 0.6.0 has no such package
-    from gitmesh.host.backup import wal, wal_base
 
-
-def in_release(program, operation, *arguments, **collisions):
-    """Call one of this module's functions with a `ReleasedProgram`'s code, and return its result as text."""
-    arguments = [str(each) if isinstance(each, Path) else each for each in arguments]
-    script = (
-        f"import {__name__} as it\nassert it.wal.__file__.startswith({str(program.folder)!r})\n"
-        f"with it.colliding(**{collisions}): print(it.{operation.__name__}(*{arguments}))"
-    )
-    environment = {**os.environ, "PYTHONPATH": f"{program.folder}:{Path(__file__).parents[3]}"}
-    return subprocess.check_output([sys.executable, "-P", "-c", script], env=environment, text=True).strip()
-
-
-def in_this_release(operation, *arguments, **collisions):
+def with_full_ids(operation, *arguments, **collisions):
     with colliding(**collisions):
         return str(operation(*arguments))
+
+
+def with_short_ids(operation, *arguments, **collisions):
+    backup = Repository.backup
+
+    def with_earlier_tags(repository, *options, **more):
+        kept = (each for each in options if not each.startswith("--tag=uses="))
+        short = (re.sub(r"([0-9a-f]{8})[0-9a-f]{56}", r"\1", e) if e.startswith("--tag") else e for e in kept)
+        return backup(repository, *short, **more)
+
+    with patch.object(Repository, "backup", with_earlier_tags):
+        return with_full_ids(operation, *arguments, **collisions)
 
 
 def upload(node, identity):
@@ -76,7 +72,6 @@ def take(folder, number):
         pause=nullcontext,
         max_pause=300,
         in_containers=False,
-        extended=True,
         live={"data": ("live",)},
     )
     with RootDir(Path(folder)) as root:
