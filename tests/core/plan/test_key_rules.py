@@ -72,14 +72,11 @@ def schema_keys(schema, definitions, path):
 
 def configuration_schemas():
     schemas = {each.stem: json.loads(each.read_text()) for each in asset("schemas").glob("*.json")}
-    del schemas["ratchet"]  # that file has no effect
     return {name: each for name, each in sorted(schemas.items()) if each["title"].endswith(".yaml")}
 
 
 @pytest.mark.rule("G2")
-@pytest.mark.parametrize(
-    "name", sorted(configuration_schemas().keys() - {"ratchet"})
-)  # that file has no effect
+@pytest.mark.parametrize("name", sorted(configuration_schemas()))
 def test_every_key_of_the_schemas_is_classified(name):
     schema = configuration_schemas()[name]
     loaded_as = {key: to for pattern, to in CASES["loaded-as"].items() for key in expand_braces(pattern)}
