@@ -174,12 +174,6 @@ class World:
         file = self.mesh / f"modules/{module}/module.yaml"
         return list(read(str(file), file.read_bytes())[0].get("seats", ()))
 
-    def name_first_release(self) -> None:
-        """Switch the mesh to release 0.1.0 and that release's Caddy module."""
-        self.edit("mesh.yaml", ["gitmesh"], "0.1.0")
-        caddy = "modules/caddy/module.yaml"
-        self.write(caddy, with_api_at_a_port((self.mesh / caddy).read_text()))
-
     def round(self, now: int | None = None) -> dict[str, PullResult]:
         """Pull once on each enrolled node, starting with the vault's."""
         there = [node for node in NODES if (self.root(node) / "etc/gitmesh/node.yaml").exists()]

@@ -162,5 +162,7 @@ def test_schema_lists_every_struct_field(kind: type[Struct], embedded: type[Stru
             keys -= {"gone", "versions"} if kind is Declaration else {"gone"}
         if noun is AssignmentRecord:
             keys -= {"not-started"}  # derived from the last deploy, never stored
+        if noun is Record:
+            keys -= {"lacks-served-names"}  # derived from the format, never stored
         described = other if noun in _struct_types(embedded) else own
         assert keys | frame.get(noun, set()) in described, noun
