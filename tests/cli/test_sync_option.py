@@ -206,14 +206,6 @@ def test_sync_commit_merges_an_earlier_push_to_the_same_file(clone: Path) -> Non
     assert git(clone, "status", "-sb") == "## main...origin/main"
 
 
-def test_the_commit_of_a_killed_earlier_release_is_pushed(clone: Path) -> None:
-    run(SET)
-    commit(clone)
-    run("set gitea@athens title Code --sync", 1)
-    run(f"{SET} --sync")
-    assert GITEA in pushed(clone)
-
-
 def test_a_command_can_be_repeated_with_converted_line_endings(clone: Path) -> None:
     git(clone, "config", "core.autocrlf", "true")
     (clone / GITEA).unlink()

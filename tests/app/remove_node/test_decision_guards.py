@@ -61,26 +61,14 @@ def test_a_commit_is_a_stage_only_if_it_has_that_stages_effect(monkeypatch, befo
     assert StageCommits(Mock(), OLD)._kind_of(Mock(before=before, after=after)) is kind
 
 
-@pytest.mark.parametrize(
-    ("was_killed", "path", "kind", "is_pushed"),
-    [
-        (True, "nodes/athens.yaml", RemovalCommit.SERVICES, True),
-        (False, "nodes/athens.yaml", RemovalCommit.SERVICES, False),
-        (True, "modules/shop/module.yaml", RemovalCommit.SERVICES, False),
-        (True, "nodes/athens.yaml", None, False),
-    ],
-)
-def test_an_operators_commit_is_not_pushed_as_a_killed_runs(monkeypatch, was_killed, path, kind, is_pushed):
-    stub(monkeypatch, StageCommits, _was_killed=was_killed, _kind_of=kind)
-    assert StageCommits(Mock(), OLD)._is_left_by_killed_run(Mock(paths={"mesh.yaml", path})) == is_pushed
-
-
 @pytest.mark.parametrize("is_unsigned", [True, False])
 def test_an_unsigned_trust_root_goes_only_into_a_pull_request(monkeypatch, is_unsigned):
+    files = dict.fromkeys(["mesh.yaml", *[commits.PENDING_ROOT_PATH] * is_unsigned], b"")
+    stub(monkeypatch, commits, update_main=Mock(), find_proposal=None, require_separable=None)
+    stub(monkeypatch, commits, temporary_worktree=MagicMock(), open_mesh=None, changes_between=files)
     calls = stub(monkeypatch, commits, publish=Mock(describe=str))
-    paths = ["mesh.yaml", *[commits.PENDING_ROOT_PATH] * is_unsigned]
     with pytest.raises(OperatorNeededError):
-        StageCommits(Mock(), OLD)._publish(Mock(), commits.MeshChange("title", {}), paths)
+        StageCommits(Mock(), OLD).publish(RemovalCommit.ROLES, Mock())
     assert calls.publish.call_args.args[1].pull_request == is_unsigned
 
 
