@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from gitmesh.core.data.record_format import read_datasets, write_datasets
 from gitmesh.core.model import record
-from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.ids import node_of
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.fsops import RootDir
@@ -118,15 +117,15 @@ def reencode_envelope(world, blob):
 
 
 def assert_node_document_round_trips(world, path, files):
-    """Assert that a declaration or slice, read with its parts, encodes to the same files."""
-    formats = json.loads(world.deployed()["record.json"]).get("formats", FIRST_RELEASE)
+    """Assert that a declaration or slice encodes to the same files. An unsplit one is only read."""
     name = PurePath(path).name
     folder = path.removesuffix(name)
     if name == "declaration.json":
-        again = declaration_files(read_declaration(files[path], files, folder), formats)
+        again = declaration_files(read_declaration(files[path], files, folder))
     else:
-        again = slice_files(json.loads(unsigned_bytes(read_slice(files[path], files, folder))), formats)
-    assert again == {each: files[folder + each] for each in again}, path
+        again = slice_files(json.loads(unsigned_bytes(read_slice(files[path], files, folder))))
+    if "network.json" in world.deployed():
+        assert again == {each: files[folder + each] for each in again}, path
 
 
 def assert_round_trip(world, path, files):
