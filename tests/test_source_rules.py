@@ -75,6 +75,11 @@ MARK_HANDLING = re.compile(
     r"""|(?<!encode\()["']utf[-_]?(?:8[-_]sig|16|32)"""
 )
 
+MAY_NAME_RELEASES: Mapping[str, str] = {
+    "gitmesh.repo.conversions": "reads what earlier releases stored",
+    "gitmesh.core.model.format_versions": "names the current format, and recognises the previous release",
+}
+RELEASE = re.compile(r"(?<![\w.:@/-])0\.[1-9]\.0(?![\w-]|\.\d)")
 TERMINAL_CALLS = frozenset({"print", "input", "sys.exit", "sys.stdout.write", "sys.stderr.write"})
 KEYWORDS_FROM = 6
 
@@ -239,6 +244,20 @@ def joined_placeholders(module: str, tree: ast.AST) -> Iterator[str]:
                 yield f"{module}:{node.lineno}: a suggested command's placeholder is not a separate word"
 
 
+def release_names(module: str, tree: ast.AST) -> Iterator[str]:
+    """Report code that names a release of gitmesh, because every mesh has the same behaviour."""
+    if module == "gitmesh" or _is_within(module, frozenset(MAY_NAME_RELEASES)):
+        return
+    docstrings = {each.value for each in nodes(tree) if isinstance(each, ast.Expr)}
+    for node in nodes(tree):
+        is_text = isinstance(node, ast.Constant) and isinstance(node.value, str) and node not in docstrings
+        if is_text and RELEASE.search(node.value):
+            yield f"{module}:{node.lineno}: names a release; convert old data in gitmesh.repo.conversions"
+    for line, name in imports(tree, module.rpartition(".")[0]):
+        if name == "gitmesh.repo.conversions.releases.predates":
+            yield f"{module}:{line}: names a release; give the comparison a name in gitmesh.repo.conversions"
+
+
 def comment_violations(module: str, source: str) -> Iterator[str]:
     """Report to-do comments and checker suppressions that give no reason."""
     if not re.search("TODO|FIXME|XXX|noqa|type: ignore", source):  # tokenising is slow
@@ -276,6 +295,7 @@ def broken_rules(module: str, source: str) -> list[str]:
             randomness_use,
             positional_constructors,
             joined_placeholders,
+            release_names,
         )
         for each in check(module, tree)
     ]
@@ -328,7 +348,8 @@ def test_only_the_vault_makes_secrets() -> None:
 
 def test_exempt_modules_exist() -> None:
     """Reject stale exemptions, which would apply to any new module with the same name."""
-    assert {*MAY_WRITE, *MAY_BE_RANDOM, *MAY_COMMIT, *MAY_HANDLE_MARKS} <= source_by_module().keys()
+    exempt = {*MAY_WRITE, *MAY_BE_RANDOM, *MAY_COMMIT, *MAY_HANDLE_MARKS, *MAY_NAME_RELEASES}
+    assert exempt <= source_by_module().keys()
 
 
 BAD = [
@@ -358,6 +379,9 @@ BAD = [
     ("gitmesh.app.a", "blob.decode('utf-16')", "byte order mark"),
     ("gitmesh.app.a", "blob.startswith(codecs.BOM_UTF16_LE)", "byte order mark"),
     ("gitmesh.app.a", r"text.removeprefix('\ufeff')", "byte order mark"),
+    ("gitmesh.host.a", "can_read(formats, '0.4.0')", "names a release"),
+    ("gitmesh.app.a", "x = f'{key} needs gitmesh 0.7.0.'", "names a release"),
+    ("gitmesh.app.a", "from gitmesh.repo.conversions.releases import predates", "names a release"),
     ("gitmesh.repo.git.a", "x = 1  # TODO later", "to-do comment"),
     ("gitmesh.repo.git.a", "import os  # noqa: F401", "without a reason"),
     ("gitmesh.repo.git.a", "import os  # noqa", "without a reason"),
@@ -381,6 +405,8 @@ GOOD = [
     ("gitmesh.host.node.a", "'a'.replace('b', 'c')\nopen('a')\nopen('a', 'rb')\npath.open('rb')"),
     ("gitmesh.host.node.a", "import os\nos.open('a', os.O_RDONLY)\nos.open(os.devnull, os.O_WRONLY)"),
     ("gitmesh.vault.generate", "import secrets"),
+    ("gitmesh.repo.conversions.a", "x = '0.4.0'"),
+    ("gitmesh.host.a", "'''Points of 0.3.0 lack it.'''\nx = ('10.7.0.11', '0.0.0.0', 'app:0.2.0')"),
     ("gitmesh.repo.git.a", "import os  # noqa: F401 - named by a plug-in"),
     ("gitmesh.repo.git.a", "x = f()  # type: ignore[no-any-return]  # its stubs say Any"),
 ]

@@ -23,7 +23,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from gitmesh.core.model.format_versions import V0_3, V0_4, V0_5, V0_7, can_read
+from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.node.installation import read_installation
@@ -36,14 +36,14 @@ from tests.years.simulated_containers import Application
 HERE = Path(__file__).parent
 RELEASES = sorted(each.name.removesuffix(".tar.xz") for each in HERE.glob("*.tar.xz"))
 BACKUPS = HERE / "backups"
-BACKUP_RELEASES = [each for each in RELEASES if can_read(each, V0_3)]
-STAGING_RELEASES = [each for each in RELEASES if can_read(each, V0_4)]
+BACKUP_RELEASES = [each for each in RELEASES if can_read(each, "0.3.0")]
+STAGING_RELEASES = [each for each in RELEASES if can_read(each, "0.4.0")]
 STAGING, PREVIEW, STOPPED = "shop-staging@athens", "shop-staging-pr-7@athens", "shop@athens"
 """The services of the module `shop`. Each stored its own ID as an item."""
-REPLICA_RELEASES = [each for each in RELEASES if can_read(each, V0_5)]
+REPLICA_RELEASES = [each for each in RELEASES if can_read(each, "0.5.0")]
 LEAD, REPLICA = "feed@athens", "feed@sparta"
 """The copies of the module `feed`. Each stored its own ID in their database."""
-CALLER_RELEASES = [each for each in RELEASES if can_read(each, V0_7)]
+CALLER_RELEASES = [each for each in RELEASES if can_read(each, "0.7.0")]
 CALLER = "front@delphi"
 """It calls the feed. Its variables `DEBUG: False` and `env.CACHE: True` were deployed in lower case."""
 CONTINUOUS = HERE / "continuous"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -15,9 +15,8 @@ from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assess.notices import NOTICE_TIMING, TEST_KEY
-from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES, formats_of
+from gitmesh.core.model.format_versions import FORMAT
 from gitmesh.core.model.ids import node_of
-from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.revision import altered_revisions, read_revisions
 from gitmesh.core.model.wal import LogSnapshot
 from gitmesh.deploy.audit import audit
@@ -64,7 +63,7 @@ from tests.years.released import (
 from tests.years.released_alerts import MINUTES_AHEAD, SPARTA, SPARTA_DOWN, alerts_job
 from tests.years.released_mesh import ReleasedMesh, run_upgrade, running
 from tests.years.replica_operations import MAX_DEPLOYS
-from tests.years.simulated_containers import NODE_PROGRAMS
+from tests.years.simulated_containers import NODE_PROGRAMS, Addresses
 
 pytestmark = pytest.mark.integration
 
@@ -90,6 +89,10 @@ def lasting_contents(world: World) -> dict[str, object]:
     return found
 
 
+def approval_number(files: Mapping[str, bytes]) -> int:
+    return read_unverified(files["approval.json"], DocumentKind.APPROVAL).payload["seq"]
+
+
 @pytest.fixture(params=RELEASES)
 def release(request: pytest.FixtureRequest) -> str:
     return request.param
@@ -102,14 +105,18 @@ def house(release: str, tmp_path: Path) -> Iterator[ReleasedMesh]:
 
 
 @pytest.mark.smoke
-def test_deploy_is_in_the_formats_of_its_release_and_passes_an_audit(release: str, tmp_path: Path) -> None:
+def test_deploy_is_in_the_formats_of_its_release_and_its_signatures_pass_an_audit(
+    release: str, tmp_path: Path
+) -> None:
     world = unpack(release, tmp_path)
-    assert json.loads(world.deployed()["record.json"]).get("formats", FIRST_RELEASE) == formats_of(
-        release, EMPTY
-    )
+    assert json.loads(world.deployed()["record.json"]).get("formats", RELEASES[0]) == release
     report = read_unverified(world.files("refs/gitmesh/report/athens")["report.json"], DocumentKind.REPORT)
     assert report.payload["client"] == release
-    assert audit(Origin(tmp_path / "auditor.git", world.origin, world.now)).differs == ()
+    house = ReleasedMesh(world, Addresses(), tmp_path)
+    result = json.loads(house.run("audit", "--format=json", expect=(0, 1)))
+    is_current = release == FORMAT
+    assert (result["rebuilt"], result["matches"], house.exit_code == 0) == (is_current,) * 3
+    assert result["signed"] and not result["differs"]
 
 
 @pytest.mark.smoke
@@ -120,6 +127,10 @@ def test_upgrading_gitmesh_changes_nothing(house: ReleasedMesh, release: str) ->
     containers = house.containers()
     house.settle()
     house.see_through()
+    with origin_offline(house.world):
+        for node in NODES if release not in STAGING_RELEASES else ():
+            reboot(house.world.root(node))
+            house.world.pull(node)
     if release in STAGING_RELEASES:
         assert house.containers() == containers
         plan = json.loads(house.run("plan", "--format=json"))
@@ -127,6 +138,22 @@ def test_upgrading_gitmesh_changes_nothing(house: ReleasedMesh, release: str) ->
     assert house.world.refs("refs/heads") == refs
     assert house.gitea().secrets() == secrets
     assert house.gitea().kept() == {KEPT}
+
+
+@pytest.mark.real
+@pytest.mark.in_process_git
+def test_one_deployment_migrates_the_mesh_and_restarts_nothing(house: ReleasedMesh) -> None:
+    world, containers, contents = house.world, house.containers(), lasting_contents(house.world)
+    before = world.deployed()
+    assert run_upgrade(house)["result"] == "upgraded"
+    after = world.deployed()
+    assert json.loads(after["record.json"])["formats"] == FORMAT
+    assert approval_number(after) == approval_number(before) + 1
+    assert altered_revisions(read_revisions(before), read_revisions(after)) == {}
+    assert containers and house.containers() == containers
+    assert lasting_contents(world) == contents
+    assert house.gitea().kept() == {KEPT}
+    assert audit(Origin(world.folder / "auditor.git", world.origin, world.now)).differs == ()
 
 
 @pytest.mark.real
@@ -212,16 +239,10 @@ def test_alerts_job_continues_its_open_incident(house: ReleasedMesh) -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("G8")
-@pytest.mark.parametrize(
-    ("release", "named"),
-    [(each, named) for named in (False, True) for each in RELEASES],
-)
 @pytest.mark.system
-def test_gitea_moves_and_comes_back(house: ReleasedMesh, named: bool) -> None:
-    """This also works if the mesh keeps its older formats."""
+def test_gitea_moves_and_comes_back(house: ReleasedMesh) -> None:
     secrets = house.gitea().secrets()
-    if named:
-        run_upgrade(house)
+    run_upgrade(house)
     for here, there in (("athens", "delphi"), ("delphi", "athens")):
         house.run("move", f"gitea@{here}", there)
         house.merge(f"gitea moves to {there}")
@@ -235,6 +256,7 @@ def test_gitea_moves_and_comes_back(house: ReleasedMesh, named: bool) -> None:
 @pytest.mark.system(except_for=[RELEASES[0]])
 def test_gitea_moves_to_directories_copied_in_advance(house: ReleasedMesh) -> None:
     secrets, there = house.gitea().secrets(), house.world.root("delphi") / "var/lib/mesh/gitea"
+    run_upgrade(house)
     shutil.copytree(house.gitea().directory().parent, there, dirs_exist_ok=True)
     house.run("move", "gitea@athens", "delphi")
     house.run("assign", "gitea", "delphi", "--moved", "data")
@@ -244,16 +266,13 @@ def test_gitea_moves_to_directories_copied_in_advance(house: ReleasedMesh) -> No
 
 
 @pytest.mark.real
-@pytest.mark.system(except_for=[RELEASES[0], RELEASES[-1]])
+@pytest.mark.system(except_for=[RELEASES[0]])
 def test_mesh_adopts_new_formats_and_rotates_a_login(house: ReleasedMesh) -> None:
     world, secrets, contents = house.world, house.gitea().secrets(), lasting_contents(house.world)
-    before = read_revisions(world.deployed())
     run_upgrade(house)
-    assert json.loads(world.deployed()["record.json"])["formats"] == FORMAT_RELEASES[-1]
-    assert altered_revisions(before, read_revisions(world.deployed())) == {}
     house.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
     house.merge("the first change in its formats")
-    assert json.loads(house.world.deployed()["record.json"])["formats"] == FORMAT_RELEASES[-1]
+    assert json.loads(house.world.deployed()["record.json"])["formats"] == FORMAT
     parts = {"network.json", "nodes/sparta/declaration/athens.json", "nodes/delphi/slice/athens.json"}
     assert parts <= world.deployed().keys()
     assert lasting_contents(world) == contents
@@ -278,7 +297,6 @@ def test_mesh_adopts_new_formats_and_rotates_a_login(house: ReleasedMesh) -> Non
 @pytest.mark.real
 @pytest.mark.in_process_git
 @pytest.mark.parametrize("release", BACKUP_RELEASES)
-@pytest.mark.system(except_for=[BACKUP_RELEASES[0]])
 def test_restore_point_of_a_release_is_restored(release: str, tmp_path: Path, monkeypatch) -> None:
     world = unpack(release, tmp_path, BACKUPS)
     cheapen_existing_keys(monkeypatch, tmp_path / STORAGE)  # the next test opens the original keys
@@ -292,6 +310,7 @@ def test_restore_point_of_a_release_is_restored(release: str, tmp_path: Path, mo
         for each in (*shops, *feeds):
             shop(world, each).keep("after the backup")
 
+        run_upgrade(house)
         for each in ("gitea", *shops, *feeds):
             house.run("restore", each, "--yes", "--wait=0")
         for _ in range(MAX_DEPLOYS if feeds else 1):  # a replica follows its lead in a later deployment
@@ -329,6 +348,7 @@ def test_continuous_backup_of_a_release_is_continued_and_restored_to_a_second(
         assert len(after) > len(before) and len({(each.base.start, each.base.time) for each in after}) == 1
 
         *wanted, _ = LOGGED_ITEMS
+        run_upgrade(house)
         house.run(
             "restore",
             LEAD,

@@ -30,11 +30,11 @@ from gitmesh.trust.document_bytes import (
     read_shard,
     read_slice,
     sign_document,
-    slice_files,
     unsigned_bytes,
 )
 from gitmesh.trust.envelope import DocumentKind, sign
 from gitmesh.trust.keys import SealingKey, SigningKey, read_key
+from gitmesh.trust.parts import SLICE, split_document
 from gitmesh.trust.vault_index import VaultIndex
 from gitmesh.vault import sops, store
 from gitmesh.vault.state import VaultState
@@ -123,7 +123,7 @@ def assert_node_document_round_trips(world, path, files):
     if name == "declaration.json":
         again = declaration_files(read_declaration(files[path], files, folder))
     else:
-        again = slice_files(json.loads(unsigned_bytes(read_slice(files[path], files, folder))))
+        again = split_document(SLICE, json.loads(unsigned_bytes(read_slice(files[path], files, folder))))
     if "network.json" in world.deployed():
         assert again == {each: files[folder + each] for each in again}, path
 

@@ -15,7 +15,7 @@ from gitmesh.deploy.content import unsigned_files
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from tests.world import DAY, World
 from tests.years.released import HERE, RELEASES
-from tests.years.released_mesh import attempt_upgrade
+from tests.years.released_mesh import run_upgrade
 from tests.years.scenarios import ROLLOUT, without_database
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -49,21 +49,25 @@ def test_renewal_keeps_the_encoding(release: str, tmp_path: Path) -> None:
     assert encoding(world) == before
 
 
-def test_rollout_advances_in_its_encoding_and_the_mesh_is_then_upgraded(tmp_path: Path) -> None:
+def test_rollout_keeps_its_encoding_and_continues_after_the_upgrade(tmp_path: Path) -> None:
     house = without_database(ROLLOUT, tmp_path)
     world, before = house.world, encoding(house.world)
-    assert signed(world, DocumentKind.DEPLOY)["rollout"]["modules"].keys() == {"api", "web"}
-
-    world.pass_time(HEALTHY_SECONDS)
+    world.pass_time(2 * DAY)
     house.pull("athens")
     world.deploy()
-    assert signed(world, DocumentKind.DEPLOY)["rollout"]["modules"].keys() == {"api"}
     assert encoding(world) == before
 
-    house.pull("delphi")
-    world.deploy()
-    assert "rollout" not in signed(world, DocumentKind.DEPLOY)
-    house.pull("sparta")
+    def workers_on_sparta() -> list[bool]:
+        files = world.root("sparta").glob("var/lib/gitmesh/files/*@sparta/app.json")
+        return [b"WORKERS" in each.read_bytes() for each in files]
+
     containers = house.containers()
-    assert attempt_upgrade(house)["result"] == "upgraded"
-    assert containers and house.containers() == containers
+    run_upgrade(house)
+    assert workers_on_sparta() == [False, False] and house.containers() == containers
+    assert signed(world, DocumentKind.DEPLOY)["rollout"]["stages"].keys() == {"api", "web"}
+
+    world.pass_time(HEALTHY_SECONDS)
+    world.round()
+    house.settle()
+    assert "rollout" not in signed(world, DocumentKind.DEPLOY)
+    assert workers_on_sparta() == [True, True]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
@@ -25,7 +24,6 @@ from gitmesh.trust.declaration_bytes import read_declaration
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.small_mesh import commit
-from tests.formats import CURRENT_FORMAT
 from tests.world import NODES, World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -33,7 +31,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 @dataclass
 class OldMesh:
-    """A mesh whose nodes report 0.3.0 until they are `installed`. A node without `facts` is unreachable."""
+    """A mesh whose nodes report 0.7.0 until they are `installed`. A node without `facts` is unreachable."""
 
     world: World
     facts: dict[str, dict[str, list[str]]]
@@ -60,12 +58,12 @@ class OldMesh:
 
 @pytest.fixture
 def old(world: World, monkeypatch: pytest.MonkeyPatch) -> OldMesh:
-    for key, value in {"origin": world.origin, "mailbox": world.origin, "gitmesh": "0.3.0"}.items():
+    for key, value in {"origin": world.origin, "mailbox": world.origin, "gitmesh": "0.7.0"}.items():
         world.edit("mesh.yaml", [key], value)
     world.commit_push()
     world.deploy()
     with monkeypatch.context() as patch:
-        patch.setattr(node_documents, "__version__", "0.3.0")
+        patch.setattr(node_documents, "__version__", "0.7.0")
         world.round()
     mesh = OldMesh(world, {each: {"node": [each], "root": [first_root_digest(world.mesh)]} for each in NODES})
     monkeypatch.setattr(nodes, "route_in", lambda _, name: Route(name))
@@ -78,16 +76,17 @@ def old(world: World, monkeypatch: pytest.MonkeyPatch) -> OldMesh:
     return mesh
 
 
-def test_unreachable_node_holds_back_only_the_vault_and_the_format(old: OldMesh) -> None:
+def test_unreachable_node_stops_the_upgrade_before_any_node(old: OldMesh) -> None:
     del old.facts["athens"]
     result = old.upgrade("--yes", code=1)
     assert [(each["node"], each["state"], each["version"]) for each in result["nodes"]] == [
-        ("athens", "unreachable", "0.3.0"),
-        ("sparta", "current", __version__),
-        ("delphi", "outdated", "0.3.0"),
+        ("athens", "unreachable", "0.7.0"),
+        ("sparta", "outdated", "0.7.0"),
+        ("delphi", "outdated", "0.7.0"),
     ]
+    assert old.installed == []
     old.upgrade("delphi", "--yes", code=0)
-    assert old.installed == ["sparta", "delphi"]
+    assert old.installed == ["delphi"]
 
 
 @pytest.mark.parametrize("fact", ["root", "node", "gitmesh"])
@@ -114,7 +113,7 @@ def test_new_failure_stops_before_the_next_node(old: OldMesh) -> None:
 
 
 def test_node_must_report_the_new_version(old: OldMesh, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node_documents, "__version__", "0.3.0")
+    monkeypatch.setattr(node_documents, "__version__", "0.7.0")
     assert old.upgrade("--yes", code=1)["result"] == "failed"
     assert old.installed == ["athens"]
 
@@ -144,42 +143,6 @@ def test_refusals_precede_any_installation(old: OldMesh) -> None:
 JOB = "module: tidy\njobs: {tidy: {at: daily, host: [id]}}\n"
 
 
-def test_refusal_of_the_new_format_stops_before_any_node(old: OldMesh) -> None:
-    old.world.write("modules/tidy/module.yaml", JOB)
-    old.world.write("assignments/athens/tidy.yaml", "{}\n")
-    old.world.commit_push()  # the job does not run yet, so nobody has accepted it
-    result = old.upgrade("--yes", code=1)
-    assert (result["result"], result["files"]) == ("incomplete", [])
-    assert [each["code"] for each in result["refusals"]] == ["grant-missing"]
-    assert old.installed == []
-
-
-def test_one_deployment_reaches_the_current_format(old: OldMesh) -> None:
-    assert gitmesh("upgrade", "--yes", "--repo", old.world.mesh).exit_code == 0
-    assert old.world.deploy().pushed
-    assert json.loads(old.world.deployed()["record.json"])["formats"] == CURRENT_FORMAT
-    assert not old.world.deploy().pushed
-
-
-def test_commit_grants_the_host_jobs_that_run(old: OldMesh) -> None:
-    world = old.world
-    world.write("modules/tidy/module.yaml", JOB)
-    world.write("spreads/tidy.yaml", "module: tidy\nevery: true\n")
-    world.commit_push()
-    assert world.deploy().pushed
-    assert gitmesh("assign", "gitmesh-controller", "delphi", "--repo", world.mesh).exit_code == 0
-    world.commit_push()
-    assert not any(each.grants for each in open_mesh(world.mesh).mesh.assignments.values())
-    checked = json.loads(gitmesh("check", "--repo", world.mesh, "--format=json").stdout)
-    assert sum(each["code"] == "grant-missing" for each in checked["warnings"]) == 1
-
-    done = gitmesh("upgrade", "--yes", "--repo", world.mesh)
-    assert done.exit_code == 0, done.output
-    granted = {id_ for id_, each in open_mesh(world.mesh).mesh.assignments.items() if each.grants}
-    assert granted == {"gitmesh-controller@delphi", *(f"tidy@{each}" for each in NODES)}
-    assert world.deploy().pushed
-
-
 def test_assign_announces_the_grant_for_an_edited_host_job(world: World) -> None:
     module = "modules/gitmesh-controller/module.yaml"
     for node, is_announced in (("delphi", False), ("athens", True)):
@@ -193,6 +156,7 @@ def test_rollback_to_an_earlier_format_keeps_the_grant(old: OldMesh) -> None:
     world, path = old.world, "assignments/athens/tidy.yaml"
     world.write("modules/tidy/module.yaml", JOB)
     world.write(path, "uses: []\n")
+    world.edit("mesh.yaml", ["gitmesh"], "0.3.0")
     earlier = open_mesh(world.mesh)
     world.edit("mesh.yaml", ["gitmesh"], __version__)
     world.edit(path, ["grants"], ["host-job"])

@@ -35,6 +35,7 @@ from gitmesh.host.pull.steps.admit import AdmitResult
 from gitmesh.host.pull.steps.apply import ApplyStepResult
 from gitmesh.host.runtimes.base import Runtime
 from gitmesh.host.runtimes.podman.foreign_containers import list_local_containers
+from gitmesh.repo.conversions.releases import is_old_format
 from gitmesh.trust.documents import ApplyFailure, Confirm
 from gitmesh.trust.keys import raw_sealing_key
 from gitmesh.trust.seal import seal_issued
@@ -52,7 +53,8 @@ class ProvideResult(Struct, frozen=True):
 
 def provide(node: LocalNode, admitted: AdmitResult, applied: ApplyStepResult) -> ProvideResult:
     """Provision, sign in and purge. Providers go first, because local consumers use the new logins."""
-    bundle, summary, outbox = admitted.bundle, applied.summary, load_outbox(node.root)
+    bundle = _without_postponed_purges(node, admitted.bundle)
+    summary, outbox = applied.summary, load_outbox(node.root)
     confirmed = last_confirms(outbox, node.name, bundle.verified.trusted.root.roles.vault.seal)
     with count_hangs():
         provision_result = _reconcile_consumers(
@@ -61,6 +63,8 @@ def provide(node: LocalNode, admitted: AdmitResult, applied: ApplyStepResult) ->
     notes = Notes(
         new=list(provision_result.changes), remarks=[*provision_result.kept, *provision_result.remarks]
     )
+    postponed = admitted.bundle.declaration.purging.keys() - bundle.declaration.purging.keys()
+    notes.remarks += (f"the purge of {id_} waits for `gitmesh upgrade`" for id_ in sorted(postponed))
     # A consumer that does not use a new credential yet must not make the vault retire the old one (D2).
     succeeded = {each.assignment for each in summary.outcomes if each.result == APPLIED}
     succeeded -= summary.with_old_secrets
@@ -91,6 +95,15 @@ def provide(node: LocalNode, admitted: AdmitResult, applied: ApplyStepResult) ->
     ]
     _purge_directories(node, bundle, applied, notes)
     return ProvideResult(provision_result, notes)
+
+
+def _without_postponed_purges(node: LocalNode, bundle: OpenedBundle) -> OpenedBundle:
+    """Start no purge of an old deployment, because the controller may be holding back its withdrawal."""
+    if not is_old_format(bundle.verified.deploy.formats):
+        return bundle
+    done, listed = {*node.state.purged(), *node.state.served().purged}, bundle.declaration.purging
+    purging = {id_: each for id_, each in listed.items() if id_ in done or each.disposable}
+    return replace(bundle, declaration=replace(bundle.declaration, purging=purging))
 
 
 def _reconcile_consumers(

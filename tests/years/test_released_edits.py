@@ -1,0 +1,140 @@
+"""Until its upgrade, an old mesh can be inspected and protected, but takes no other change."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from gitmesh import __version__
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.core.model.format_versions import FORMAT
+from gitmesh.trust.document_bytes import read_slice
+from tests.world import DAY, git
+from tests.years.released import HERE, RELEASES
+from tests.years.released_mesh import ReleasedMesh, attempt_upgrade, run_upgrade
+from tests.years.scenarios import HOST_JOB, without_database
+
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
+*OLD_RELEASES, PREVIOUS = RELEASES
+UPGRADE = "gitmesh upgrade"
+CHANGES = [
+    ("set", "gitea", "env.TZ=UTC"),
+    ("set", "gitea", "env.TZ=UTC", "--sync"),
+    ("set", "gitea", "env.TZ=UTC", "--dry-run"),
+    ("move", "gitea", "delphi"),
+    ("remove", "gitea", "--yes"),
+    ("rotate", "gitea.database"),
+    ("add", "miniflux", "--node=athens", "--yes"),
+    ("node", "add", "thebes", "--address=127.0.0.14"),
+]
+
+
+def assert_untouched(house: ReleasedMesh, refs: dict[str, str]) -> None:
+    assert house.world.refs("refs/heads") == refs
+    assert not git(house.world.mesh, "status", "--porcelain")
+
+
+def refusal_codes(house: ReleasedMesh, *arguments: str) -> list[str]:
+    result = json.loads(house.run("check", "--format=json", *arguments, expect=(0, 3)))
+    return [each["code"] for each in result["refusals"]]
+
+
+def deployed_format(house: ReleasedMesh) -> str | None:
+    return json.loads(house.world.deployed()["record.json"]).get("formats")
+
+
+@pytest.mark.parametrize("release", OLD_RELEASES)
+@pytest.mark.system(except_for=[OLD_RELEASES[0], OLD_RELEASES[-1]])
+def test_changes_name_the_upgrade_and_inspection_works(release: str, tmp_path: Path) -> None:
+    house = without_database(release, tmp_path, HERE)
+    refs = house.world.refs("refs/heads")
+    for command in CHANGES:
+        result = json.loads(house.run(*command, "--format=json", expect=(3,)).splitlines()[-1])
+        assert result["error"]["command"] == UPGRADE, command
+        assert_untouched(house, refs)
+    for command in (["check"], ["plan"], ["list"], ["history", "gitea"], ["explain", "gitea"], ["purge"]):
+        house.run(*command)
+    assert house.states()["gitea@athens"]["state"] == "applied"
+
+
+def test_mesh_of_the_previous_release_takes_an_edit(tmp_path: Path) -> None:
+    house = without_database(PREVIOUS, tmp_path, HERE)
+    house.run("set", "gitea", "env.TZ=UTC")
+    house.publish("Set the time zone")
+    assert house.world.deploy().pushed
+    assert b'"TZ"' in house.world.joined()["nodes/athens/declaration.json"]
+
+
+def test_manual_edit_is_refused_by_check_and_held_by_the_controller(tmp_path: Path) -> None:
+    """Its release would accept this job without a grant."""
+    house = without_database(HOST_JOB, tmp_path)
+    world, before = house.world, house.world.deployed()["record.json"]
+    world.round()
+    world.write("modules/probe/module.yaml", "module: probe\njobs: {id: {at: daily, host: [id]}}\n")
+    world.write("assignments/athens/probe.yaml", "{}\n")
+    assert refusal_codes(house) == ["release-needed"]
+
+    world.commit_push()
+    result = world.deploy(world.pass_time(2 * DAY))
+    assert (result.held.refused, result.held.command) == (True, UPGRADE)
+    assert result.pushed and world.deployed()["record.json"] == before
+
+    blocked = attempt_upgrade(house)
+    assert (blocked["result"], [each["code"] for each in blocked["refusals"]]) == (
+        "incomplete",
+        ["grant-missing"],
+    )
+    house.run("remove", "probe", "--yes")  # a fix works on the old mesh
+    house.publish("Remove the probe")
+    assert run_upgrade(house)["result"] == "upgraded"
+    granted = {
+        id_: each.grants for id_, each in open_mesh(world.mesh).mesh.assignments.items() if each.grants
+    }
+    assert granted == {"tidy@sparta": ("host-job",)}
+
+
+def test_lowering_the_release_evades_no_rule(world, tmp_path: Path) -> None:
+    world.deploy()
+    git(world.mesh, "fetch", "-q")
+    world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
+    assert refusal_codes(ReleasedMesh(world, None, tmp_path)) == ["release-needed"]
+    world.commit_push()
+    assert world.deploy().held.refused
+    assert json.loads(world.deployed()["record.json"])["gitmesh"] == __version__
+
+
+@pytest.mark.parametrize("release", OLD_RELEASES)
+@pytest.mark.system(except_for=[OLD_RELEASES[0], OLD_RELEASES[-1]])
+def test_revocation_is_deployed_once_the_other_nodes_can_read_it(release: str, tmp_path: Path) -> None:
+    house = without_database(release, tmp_path, HERE)
+    world, old = house.world, deployed_format(house)
+    house.run("node", "revoke", "athens", "--yes")
+    house.publish("Revoke athens")
+    held = world.deploy().held
+    assert (held.refused, held.command, deployed_format(house)) == (True, UPGRADE, old)
+
+    for node in ("delphi", "sparta"):
+        world.pull(node)
+    assert world.deploy().held is None and deployed_format(house) == FORMAT
+    assert read_slice(world.joined()["nodes/athens/slice.json"]).state == "revoked"
+
+
+def test_vault_publishes_nothing_that_old_nodes_cannot_read(tmp_path: Path) -> None:
+    house = without_database(OLD_RELEASES[-1], tmp_path, HERE)
+    world, containers = house.world, house.containers()
+    sealed = world.refs("refs/gitmesh/sealed")
+    world.deploy(world.pass_time(2 * DAY))
+    world.pull("delphi")
+    assert sealed and world.refs("refs/gitmesh/sealed") == sealed
+    assert house.containers() == containers
+
+
+def test_upgrade_deletes_the_file_that_nothing_reads(tmp_path: Path) -> None:
+    house = without_database(HOST_JOB, tmp_path)
+    house.world.write("catalogue-ratchet.yaml", "{}\n")
+    house.world.commit_push()
+    assert "catalogue-ratchet.yaml" in run_upgrade(house)["files"]
+    assert not (house.world.mesh / "catalogue-ratchet.yaml").exists()
