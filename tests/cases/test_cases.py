@@ -59,19 +59,11 @@ def test_every_resolved_case_lists_its_rules() -> None:
     assert set(said["refused"]) <= set(REFUSED)
 
 
-def test_only_cases_of_older_formats_name_an_older_release() -> None:
-    """A release with a new format must raise the fixtures, or their tests stay with the previous one."""
-    older = set()
+def test_fixtures_name_the_current_release() -> None:
+    """A mesh of an earlier release would be judged by that release's rules."""
     for file in (*HERE.rglob("mesh.yaml"), EXAMPLE_MESH / "mesh.yaml"):
         named = re.search(r"(?m)^gitmesh: '(.*)'$", file.read_text())
-        if not (named and can_read(named[1], CURRENT_FORMAT)):
-            older.add(file.parent.name)
-    assert older == {
-        "defined-twice--a-contract-of-the-mesh-and-of-a-catalogue",
-        "move-unsaid--another-provider-in-older-formats",
-        "release-needed--a-renamed-requirement",
-        "transfer-pending--older-formats",
-    }
+        assert named and can_read(named[1], CURRENT_FORMAT), file
 
 
 def test_every_code_has_a_case() -> None:
@@ -90,6 +82,8 @@ def test_every_code_has_a_case() -> None:
         Code.SCRIPT_CRLF.value,
         # Only a warning. See tests/cli/commands/test_fleet_settings.py.
         Code.SETTING_UNUSED.value,
+        # Only a change to an old mesh causes it. See tests/years.
+        Code.RELEASE_NEEDED.value,
         # Only a bug causes it. See tests/deploy/test_unpublishable.py.
         Code.INTERNAL_ERROR.value,
     }

@@ -11,12 +11,15 @@ from msgspec.structs import replace
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.declaration import Declaration
-from gitmesh.core.model.record import Record, from_json, to_json
+from gitmesh.core.model.record import EMPTY, Record, from_json, to_json
 from gitmesh.core.model.refusal import Code, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution, resolve
+from gitmesh.deploy.resolve_commit import resolve_commit
+from gitmesh.repo.conversions.records import complete_record
 from gitmesh.repo.load.commit import load
 from tests.cases.support import mesh_files
 from tests.core.resolve.support import APP, BASE_CASE, MESH_YAML
+from tests.formats import with_release
 from tests.real import PROJECT
 
 APP_VALUES = "values: {web.name: app.example.org}\n"
@@ -42,13 +45,7 @@ def resolve_next(record: Record, *changes: Changes) -> tuple[Resolution, set[Cod
     A change of None deletes the file. Also assert that the new record is stable when resolved again,
     round-trips through JSON and matches its schema.
     """
-    files = mesh_files(BASE_CASE)
-    for path, text in {path: text for each in changes for path, text in each.items()}.items():
-        if text is None:
-            del files[path]
-        else:
-            files[path] = text.encode()
-    mesh, refusals = load(files)
+    mesh, refusals = load(_changed_files(*changes))
     found = resolve(mesh, record)
     codes = {each.code for each in sort_refusals([*refusals, *found.refusals])}
     written = to_json(found.record, mesh.id)
@@ -56,12 +53,33 @@ def resolve_next(record: Record, *changes: Changes) -> tuple[Resolution, set[Cod
     assert from_json(json.loads(json.dumps(written))) == found.record
     if not codes:
         again = resolve(mesh, found.record)
-        # Ignore `formats`, which lags one deploy behind mesh.yaml, and the key that the newer format adds.
-        same = replace(again.record, formats=found.record.formats)
-        if same != again.record:
-            same = replace(same, architectures=found.record.architectures)
-        assert (same, again.refusals) == (found.record, ()), "a commit resolved again changes nothing"
+        assert (again.record, again.refusals) == (found.record, ()), "a commit resolved again changes nothing"
     return found, codes
+
+
+def resolve_as(release: str, *changes: Changes, record: Record = EMPTY) -> Resolution:
+    """Resolve the changed base mesh by the rules of an earlier release, which its mesh.yaml then names."""
+    files = _changed_files(*changes)
+    files["mesh.yaml"] = with_release(files["mesh.yaml"].decode(), release).encode()
+    mesh, refusals = load(files)
+    found = resolve_commit(mesh, record, files, is_refused=False, is_past=True)
+    return replace(found, refusals=(*refusals, *found.refusals))
+
+
+def _changed_files(*changes: Changes) -> dict[str, bytes]:
+    files = mesh_files(BASE_CASE)
+    for path, text in {path: text for each in changes for path, text in each.items()}.items():
+        if text is None:
+            del files[path]
+        else:
+            files[path] = text.encode()
+    return files
+
+
+def old_record(release: str) -> Record:
+    """Return what an earlier release recorded for the base mesh, as the controller reads it."""
+    stored = (PROJECT / f"tests/core/records/{release}.json").read_text()
+    return complete_record(from_json(json.loads(stored)), {})
 
 
 def declared(resolution: Resolution, node: str = "athens") -> Declaration:

@@ -42,7 +42,7 @@ SERVICE_CALLS = {
     "assignments/n3/api.yaml": {"place": {}, "values": {"web.name": "api.example.org"}},
     "assignments/n7/caller.yaml": {"uses": []},
 }
-"""Older formats refuse these files, so `initial_mesh` lacks them."""
+"""The files that `initial_mesh` lacks."""
 SERVERS = {
     "postgres@n0": "the-base",
     "second@n1": "the-base",

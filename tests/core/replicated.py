@@ -6,8 +6,7 @@ from gitmesh.app.add.image_module import module_document
 from gitmesh.app.add.image_request import BackingService
 from gitmesh.app.add.image_settings import ImageSettings
 from gitmesh.core.declare.declarations import build_declarations
-from tests.core.resolve.support import MESH_YAML, base_at, resolved
-from tests.formats import CURRENT_RELEASE
+from tests.core.resolve.support import MESH_YAML, resolved
 
 SHOP = "assignments/athens/shop.yaml"
 SHOP_MODULE = """\
@@ -48,7 +47,7 @@ def shop_mesh(*replicas, mesh="", **settings):
     }
 
 
-def generated_shop(*replicas, release=CURRENT_RELEASE, edit=lambda module: None, **settings):
+def generated_shop(*replicas, edit=lambda module: None, **settings):
     """Like `shop_mesh`, for the module that `release` writes for a site with Redis and two workers."""
     image = ImageSettings(
         port=3000,
@@ -64,7 +63,6 @@ def generated_shop(*replicas, release=CURRENT_RELEASE, edit=lambda module: None,
     module = module_document("shop", f"docker.io/a/shop:1@sha256:{'0' * 64}", image)
     edit(module)
     return {
-        **base_at(release),
         "modules/shop/module.yaml": json.dumps(module),
         SHOP: shop_file(*replicas, **settings),
     }

@@ -8,7 +8,6 @@ from copy import deepcopy
 
 import pytest
 
-from gitmesh.core.model.format_versions import V0_3
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.route import START_FIRST_PORTS
@@ -16,8 +15,7 @@ from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.report.plans.plan import as_json
 from tests.cases.support import mesh_files
 from tests.core.commit_sequence import declared, resolve_next
-from tests.core.resolve.support import BASE_CASE, base_at
-from tests.formats import CURRENT_RELEASE
+from tests.core.resolve.support import BASE_CASE
 
 IMAGE = f"docker.io/example/shop:1@sha256:{'a' * 64}"
 SHOP = {
@@ -45,7 +43,7 @@ READ_ONLY = {"containers.web.mounts": {"/data": {"from": "data", "read-only": Tr
 JOB = {"at": "init", "command": ["true"]}
 
 
-def shop(edits, release=CURRENT_RELEASE):
+def shop(edits):
     """Return the files of the shop, with values replaced by dotted path. None removes a key."""
     module = deepcopy(SHOP)
     for path, value in edits.items():
@@ -57,7 +55,6 @@ def shop(edits, release=CURRENT_RELEASE):
         if value is None:
             del parent[key]
     return {
-        **base_at(release),
         "modules/shop/module.yaml": json.dumps(module),
         "assignments/athens/shop.yaml": "values: {web.name: shop.example.org}\n",
     }
@@ -107,11 +104,6 @@ def test_switched_port_needs_an_ipv4_address(address):
 
 def test_worker_may_write_what_the_container_reads():
     assert not resolve_next(EMPTY, shop({**VOLUME, **READ_ONLY, "containers.worker.mounts": WRITABLE}))[1]
-
-
-@pytest.mark.parametrize("edits", [{}, {"containers.web.update": None, "containers.web.stop.drain": "1m"}])
-def test_older_format_refuses_the_keys(edits):
-    assert resolve_next(EMPTY, shop(edits, V0_3))[1] == {Code.RELEASE_NEEDED}
 
 
 def test_edge_learns_only_the_switched_ports():

@@ -9,7 +9,6 @@ from unittest import mock
 
 import pytest
 
-from gitmesh import __version__
 from gitmesh.core.declare import declarations
 from gitmesh.deploy import incremental
 from gitmesh.deploy.content import build_deploy_files, unsigned_files
@@ -44,7 +43,7 @@ def test_random_edits_give_the_same_bytes(tmp_path: Path, seed: int) -> None:
 @pytest.mark.parametrize("seed", SEEDS)
 def test_moves_and_upgrades_give_the_same_bytes(tmp_path: Path, seed: int) -> None:
     published = {}
-    for step in history(seed, __version__):
+    for step in history(seed):
         if not step.resolution.refusals:
             published = update_deploy_files(step.resolution, {}, published, tmp_path / "memo", print)
             assert published == build_deploy_files(step.resolution, {}), step.action

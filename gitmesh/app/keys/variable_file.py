@@ -38,7 +38,6 @@ from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module
 from gitmesh.core.resolve.checks.setting_checks import setting_problem
 from gitmesh.core.resolve.handed_values import fits_multiline_variable
-from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.trust.secret import Secret
 
 _FILE = "_FILE"
@@ -99,13 +98,11 @@ class _CurrentVariables(Struct, frozen=True):
     services: Sequence[Assignment]
     written: Mapping[str, Json]
     settings: Mapping[str, Sequence[Setting]]
-    resolution: Resolution
 
     @classmethod
     def of(cls, checkout: Checkout, scope: VariableScope) -> _CurrentVariables:
         module = require_module(checkout.mesh, module_of(scope.owner))
-        resolution = checkout.resolve()[0]
-        mesh = resolution.mesh  # it knows the requirements that `auto-use` connects
+        mesh = checkout.resolve()[0].mesh  # it knows the requirements that `auto-use` connects
         services = [
             each
             for each in mesh.assignments.values()
@@ -116,7 +113,7 @@ class _CurrentVariables(Struct, frozen=True):
         for setting in (one for each in services for one in settings_of(mesh, each)):
             settings.setdefault(setting.key.text, []).append(setting)
         written = scope.written_values(checkout.mesh)
-        return cls(scope.owner, module, services, written=written, settings=settings, resolution=resolution)
+        return cls(scope.owner, module, services, written=written, settings=settings)
 
     def key_of(self, name: str, value: str) -> str:
         """Return the variable's setting: `NAME_FILE` if only a file can pass the value, or already does."""

@@ -315,8 +315,8 @@ def _check_accepts(checker: ModuleChecker, provision: Provision, contract: Contr
 # --- the provisioner -----------------------------------------------------------------------------------
 
 
-def edge_api_locations(module: Module, kind: str) -> Iterator[At]:
-    """Yield the location of each `edge` provisioner's `at` that names a requirement of contract `kind`."""
+def _edge_port_locations(module: Module) -> Iterator[At]:
+    """Yield the location of each `edge` provisioner's `at` that names a port."""
     for provision in module.provides.values():
         provisioner = provision.provisioner
         reached = (
@@ -324,7 +324,7 @@ def edge_api_locations(module: Module, kind: str) -> Iterator[At]:
             if provisioner is not None and provisioner.adapter == "edge"
             else None
         )
-        if reached is not None and reached.contract == kind:
+        if reached is not None and reached.contract == "port":
             yield provision.at.child("provisioner", "at").of_value()
 
 
@@ -356,7 +356,7 @@ def _altered_login_warnings(module: Module, provision: Provision, contract: Cont
 
 def _edge_port_warnings(module: Module) -> Iterator[Refusal]:
     """Yield a warning for an edge with its admin API on a port, which 0.1.0 accepted."""
-    for at in edge_api_locations(module, "port"):
+    for at in _edge_port_locations(module):
         yield module_refusal(
             module,
             Code.PROVIDES_MISMATCH,

@@ -16,7 +16,6 @@ from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
 from tests.cases.support import HERE, mesh_files
-from tests.formats import with_release
 
 NODES = ("athens", "delphi", "sparta")
 BASE = {path: blob.decode() for path, blob in mesh_files(HERE / "resolved/the-base").items()}
@@ -28,7 +27,6 @@ for _node in NODES:
 class Commit(Struct, frozen=True):
     """The settings that a history varies."""
 
-    release: str
     assigned: bool = True
     module: str = "app"
     node: str = "athens"
@@ -55,7 +53,6 @@ class HistoryStep(Struct, frozen=True):
 @cache
 def load_commit(commit: Commit) -> Mesh:
     files = {path: text for path, text in BASE.items() if "/app" not in path and "/postgres.yaml" not in path}
-    files["mesh.yaml"] = with_release(files["mesh.yaml"], commit.release)
     files["purges.yaml"] = json.dumps(commit.purges)
     node = files.pop("nodes/athens.yaml") + ("state: revoked\n" if commit.revoked else "")
     files[f"nodes/{commit.athens}.yaml"] = node + ("" if commit.athens == "athens" else "was: athens\n")
@@ -120,7 +117,6 @@ def edit(random: Random, commit: Commit, record: Record) -> tuple[str, Commit]:
         "purge": (5, {"purges": tuple(each for each in orphans if random.random() < 0.5)}),
         "move provider": (2, {"server_node": random.choice(NODES[1:])}),
         "upgrade": (1, {"major": random.choice([16, 17])}),
-        "raise release": (1, {"release": max(commit.release, "0.2.0")}),
     }
     (action,) = random.choices(list(actions), [weight for weight, _ in actions.values()])
     return action, replace(commit, **actions[action][1])
@@ -129,12 +125,12 @@ def edit(random: Random, commit: Commit, record: Record) -> tuple[str, Commit]:
 def possible_facts(record: Record) -> list[str]:
     stopped = (id_ for entry in record.assignments.values() for id_ in entry.ran_as)
     facts = {*record.purging, *stopped, *unconfirmed_moves(record)}
-    return sorted(facts) if record.formats else []
+    return sorted(facts)
 
 
-def history(seed: int, release: str, length: int = 25) -> Iterator[HistoryStep]:
+def history(seed: int, length: int = 25) -> Iterator[HistoryStep]:
     """Yield `length` resolved commits. A refused commit is yielded, but the history continues without it."""
-    random, deployed = Random(seed), [Commit(release, major=16)]
+    random, deployed = Random(seed), [Commit(major=16)]
     record = resolve(load_commit(deployed[0]), Record()).record
     for _ in range(length):
         if random.random() < 0.4:

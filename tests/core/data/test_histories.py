@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh import __version__
 from gitmesh.core.data.commit_events import RecordUpdate
 from gitmesh.core.data.record_format import read_datasets, write_datasets
-from gitmesh.core.model.format_versions import FIRST_RELEASE, formats_of
 from gitmesh.core.model.ids import node_of
-from gitmesh.core.model.record import EMPTY, Record
+from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.resolver import resolve
 from tests.core.data.histories import history
 
@@ -37,10 +35,9 @@ def orphaned_copies(*groups) -> set[tuple[str, str]]:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("release", ["0.1.0", "0.2.0", __version__])
-@pytest.mark.parametrize("seed", range(8))
-def test_no_copy_is_forgotten_or_purged_while_in_use(seed: int, release: str) -> None:
-    for step in history(seed, release):
+@pytest.mark.parametrize("seed", range(16))
+def test_no_copy_is_forgotten_or_purged_while_in_use(seed: int) -> None:
+    for step in history(seed):
         if step.resolution.refusals:
             continue
         before, after = step.before, step.resolution.record
@@ -54,14 +51,13 @@ def test_no_copy_is_forgotten_or_purged_while_in_use(seed: int, release: str) ->
             transfers = after.transfers_of(entry.as_)
             assert sum(not each.spec.cancelled for each in transfers) <= 1
             assert {*entry.transferring} <= {name for each in transfers for name in each.origins}
-        if (after.formats or FIRST_RELEASE) == formats_of(after.gitmesh, EMPTY):
-            again = resolve(step.resolution.mesh, after)
-            assert (again.record.assignments, again.record.transfers) == (after.assignments, after.transfers)
-            assert not again.refusals
+        again = resolve(step.resolution.mesh, after)
+        assert (again.record.assignments, again.record.transfers) == (after.assignments, after.transfers)
+        assert not again.refusals
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(16))
 def test_skipping_unchanged_assignments_gives_the_same_records(seed: int, monkeypatch) -> None:
-    steps = list(history(seed, __version__))
+    steps = list(history(seed))
     monkeypatch.setattr(RecordUpdate, "_has_no_data_state", lambda *_: False)
-    assert list(history(seed, __version__)) == steps
+    assert list(history(seed)) == steps

@@ -67,31 +67,10 @@ def test_an_escaped_form_is_text() -> None:
     assert module.containers["app"].health == {"command": ["sh", "${HOME}"]}
 
 
-@pytest.mark.parametrize(
-    ("text", "new"),
-    [
-        ("${bound:database:host}", "${requirement:field}"),
-        ("${bound:host}", "${requirement:field}"),
-        ("${machine:name}", "{host: machine}"),
-        ("${port:http}", "{host: port"),
-        ("${secret:key}", "{module: secret}"),
-        ("${settings:workers}", "operator"),
-        ("${fact:name}", "{mesh: facts}"),
-    ],
-)
-@pytest.mark.rule("A16")
-def test_a_retired_form_names_the_new_one(text: str, new: str) -> None:
-    assert new in refusal_text(
-        refused_once(with_container(f"env: {{X: '{text}'}}"), Code.RETIRED_FORM, *CONTAINER_KEYS, "env", "X")
-    )
-
-
 @pytest.mark.rule("A11")
 def test_no_module_reads_a_seat() -> None:
-    refusal = refused_once(
-        with_container("env: {X: '${seat:mesh-store}'}"), Code.RETIRED_FORM, *CONTAINER_KEYS, "env", "X"
-    )
-    assert "require the seat's contract" in refusal_text(refusal)
+    module = with_container("env: {X: '${seat:mesh-store}'}")
+    refused_once(module, Code.REFERENCE_UNKNOWN, *CONTAINER_KEYS, "env", "X")
 
 
 @pytest.mark.parametrize(

@@ -58,19 +58,8 @@ def test_valid_reference_is_parsed(text: str, pieces: tuple[str | Ref, ...]) -> 
 )
 @pytest.mark.rule("A4")
 def test_malformed_reference_is_rejected(text: str) -> None:
-    with pytest.raises(ReferenceSyntaxError) as raised:
+    with pytest.raises(ReferenceSyntaxError):
         parse(text)
-    assert not raised.value.retired
-
-
-@pytest.mark.parametrize(
-    "text", ["${bound:database:host}", "${port:http:number}", "${machine}", "${settings:a.b}"]
-)
-@pytest.mark.rule("A16")
-def test_retired_syntax_is_flagged(text: str) -> None:
-    with pytest.raises(ReferenceSyntaxError) as raised:
-        parse(text)
-    assert raised.value.retired
 
 
 _NAMES = st.from_regex(r"[a-z]([a-z0-9-]{0,8}[a-z0-9])?", fullmatch=True)
@@ -88,8 +77,7 @@ def test_references_round_trip(pieces: list[str | Ref]) -> None:
 def test_parser_raises_only_syntax_errors(text: str) -> None:
     try:
         pieces = parse(text)
-    except ReferenceSyntaxError as bad:
+    except ReferenceSyntaxError:
         assert "${" in text
-        assert len(bad.found) <= len(text)
     else:
         assert "${" not in text or any(isinstance(each, Ref) for each in pieces) or "$${" in text

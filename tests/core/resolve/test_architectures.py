@@ -1,14 +1,14 @@
 """PostgreSQL's files stay on their CPU architecture, while dumps and other files may cross."""
 
 import pytest
+from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import V0_6
 from gitmesh.core.model.record import EMPTY, to_json
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import Storage
 from gitmesh.core.resolve.checks.architecture_checks import foreign_postgres_servers
 from gitmesh.trust.keys import SigningKey
-from tests.core.commit_sequence import resolve_next
+from tests.core.commit_sequence import resolve_as, resolve_next
 from tests.core.data.histories import BASE
 from tests.core.resolve.support import APP
 from tests.core.resolve.transfer_setup import (
@@ -22,7 +22,6 @@ from tests.core.resolve.transfer_setup import (
     end,
     transfers,
 )
-from tests.formats import CURRENT_RELEASE, with_release
 
 pytestmark = pytest.mark.rule("G8")
 NEW_SERVER = "assignments/athens/postgres.yaml"
@@ -30,10 +29,10 @@ RESTORE = "restore: {point: 4f2a9c1e, request: 1}\n"
 ROOM = {"assignments/sparta/idle.yaml": ""}
 
 
-def machines(release=CURRENT_RELEASE, **architectures):
+def machines(**architectures):
     """Return a mesh in which sparta, with the server, is x86-64 and athens is arm64."""
     architectures = {"sparta": "x86_64", "athens": "aarch64", "delphi": "aarch64"} | architectures
-    files = {**ROOM, "mesh.yaml": with_release(START["mesh.yaml"], release)}
+    files = {**ROOM, "mesh.yaml": START["mesh.yaml"]}
     for name, arch in architectures.items():
         path = f"nodes/{name}.yaml"
         files[path] = BASE[path] + (f"machine: {{arch: {arch}}}\n" if arch else "")
@@ -72,9 +71,8 @@ def test_unknown_or_equal_architecture_is_accepted(first, architectures):
     assert transfers(deploy(first, machines(**architectures), MOVE_SERVER).record, "postgres_sparta")
 
 
-def test_older_format_only_warns():
-    moved = deploy(deploy(EMPTY, machines(V0_6)).record, machines(V0_6), MOVE_SERVER)
-    assert [each.code for each in moved.warnings] == [Code.MOVE_UNSAID]
+def test_older_mesh_is_not_refused(first):
+    assert resolve_as("0.6.0", START, machines(), MOVE_SERVER, record=first).refusals == ()
 
 
 def test_started_move_can_continue_and_be_reverted(first):
@@ -138,9 +136,8 @@ def test_file_may_describe_the_next_machine_while_its_token_is_open(first):
     assert refusals(record, mesh, restore_server(1)) == [(Code.RESTORE_REFUSED, "postgres@sparta.data")]
 
 
-def test_only_the_newest_format_records_architectures(first):
+def test_architectures_are_recorded(first):
     assert set(to_json(first, "mesh")["architectures"].values()) == {"x86_64", "aarch64"}
-    assert "architectures" not in to_json(deploy(EMPTY, machines(V0_6)).record, "mesh")
 
 
 @pytest.mark.parametrize(
@@ -166,6 +163,5 @@ def test_replacing_a_machine_names_only_servers_inside_applications(machine, fou
     assert not foreign_postgres_servers(mesh, mesh.nodes["sparta"], machine)
 
 
-def test_upgraded_mesh_records_architectures_once_its_format_is_deployed():
-    old = deploy(EMPTY, machines(V0_6)).record
-    assert not old.architectures and deploy(old, machines()).record.architectures
+def test_upgraded_mesh_records_the_architectures_of_existing_backups(first):
+    assert deploy(replace(first, architectures={}), machines()).record == first

@@ -3,7 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import V0_3, V0_4, V0_5
 from gitmesh.core.model.mesh import Job
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
@@ -14,15 +13,17 @@ from gitmesh.core.resolve.checks.backup_checks import (
     unpaused_replica_warnings,
 )
 from gitmesh.core.resolve.resolver import Resolution
-from tests.core.commit_sequence import resolve_next
+from tests.core.commit_sequence import resolve_as, resolve_next
 from tests.core.replicated import SHOP_MODULE, shop_mesh
-from tests.core.resolve.support import MESH_YAML, base_at, resolved
-from tests.formats import CURRENT_RELEASE
+from tests.core.resolve.support import MESH_YAML, resolved
 
 
-def resolve_with(setting: str, release: str = CURRENT_RELEASE) -> tuple[Resolution, set[Code]]:
-    section = f"backup:\n  url: s3:s3.example.org/bucket\n  {setting}\n"
-    found, codes = resolve_next(EMPTY, base_at(release, section))
+def with_backup(setting: str) -> dict[str, str]:
+    return {"mesh.yaml": f"{MESH_YAML}backup:\n  url: s3:s3.example.org/bucket\n  {setting}\n"}
+
+
+def resolve_with(setting: str) -> tuple[Resolution, set[Code]]:
+    found, codes = resolve_next(EMPTY, with_backup(setting))
     return found, codes - {Code.HANDED_MISSING}
 
 
@@ -30,8 +31,7 @@ def resolve_with(setting: str, release: str = CURRENT_RELEASE) -> tuple[Resoluti
     "setting",
     ["schedules: {app: hourly}", "bandwidth: 2MB/s", "verify-budget: 1GB", "s3-region: a", "s3-lookup: dns"],
 )
-def test_setting_needs_its_format(setting):
-    assert resolve_with(setting, V0_3)[1] == {Code.RELEASE_NEEDED}
+def test_setting_is_accepted(setting):
     assert resolve_with(setting)[1] == set()
 
 
@@ -51,8 +51,9 @@ def test_invalid_schedule_of_an_application_is_refused(schedule):
 def test_unusable_exclusion_is_refused_but_an_older_mesh_still_deploys(entry):
     setting = f"exclude: ['app.{entry}']"
     assert resolve_with(setting)[1] == {Code.SCHEMA}
-    older, codes = resolve_with(setting, V0_3)
-    assert not codes and [each.code for each in backup_warnings(older.mesh)] == [Code.SCHEMA]
+    older = resolve_as("0.3.0", with_backup(setting))
+    assert {each.code for each in older.refusals} <= {Code.HANDED_MISSING}
+    assert [each.code for each in backup_warnings(older.mesh)] == [Code.SCHEMA]
 
 
 @pytest.mark.parametrize(
@@ -88,23 +89,21 @@ def test_replicas_with_two_databases_get_a_warning(replicas, second, is_warned):
 
 
 @pytest.mark.parametrize(
-    ("setting", "release", "codes"),
+    ("setting", "codes"),
     [
-        ("continuous: 7d", CURRENT_RELEASE, set()),
-        ("continuous: 7d", V0_5, {Code.RELEASE_NEEDED}),
-        ("continuous: 7d\n  append-only: true", CURRENT_RELEASE, {Code.SCHEMA}),
-        ("continuous: 7d\n  exclude: [app.database]", CURRENT_RELEASE, {Code.SCHEMA}),
-        ("continuous: 7d\n  exclude: [app]", CURRENT_RELEASE, {Code.SCHEMA}),
-        ("continuous: 7d\n  exclude: [app.data]", CURRENT_RELEASE, set()),
-        ("continuous: 7d\n  exclude: [app.database, postgres]", CURRENT_RELEASE, set()),
+        ("continuous: 7d", set()),
+        ("continuous: 7d\n  append-only: true", {Code.SCHEMA}),
+        ("continuous: 7d\n  exclude: [app.database]", {Code.SCHEMA}),
+        ("continuous: 7d\n  exclude: [app]", {Code.SCHEMA}),
+        ("continuous: 7d\n  exclude: [app.data]", set()),
+        ("continuous: 7d\n  exclude: [app.database, postgres]", set()),
     ],
 )
-def test_continuous_backups_refuse_what_they_cannot_honour(setting, release, codes):
-    assert resolve_with(setting, release)[1] == codes
+def test_continuous_backups_refuse_what_they_cannot_honour(setting, codes):
+    assert resolve_with(setting)[1] == codes
 
 
-def test_before_release_needs_its_format_and_storage_and_names_no_node():
-    assert resolve_with("before-release: [app]", V0_4)[1] == {Code.RELEASE_NEEDED}
+def test_before_release_needs_storage_and_names_no_node():
     assert resolve_with("before-release: [app@athens]")[1] == {Code.SCHEMA}
     without_storage = MESH_YAML + "backup: {before-release: [app]}\n"
     assert resolve_next(EMPTY, {"mesh.yaml": without_storage})[1] == {Code.SCHEMA}

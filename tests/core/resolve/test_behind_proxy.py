@@ -6,7 +6,6 @@ import re
 
 import pytest
 
-from gitmesh import __version__
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.refusal import Code
@@ -57,7 +56,6 @@ def test_invalid_range_is_refused(text: str) -> None:
 @pytest.mark.parametrize(
     ("file", "old", "new", "code"),
     [
-        ("mesh.yaml", __version__, "0.3.0", Code.RELEASE_NEEDED),
         (ASSIGNMENT, "- mesh-edge", "", Code.ROUTE_BAD),
         (MODULE, "provisioner: {adapter: edge, at: config}", "", Code.ROUTE_BAD),
     ],
@@ -85,12 +83,6 @@ def test_certificates_belong_to_the_proxy() -> None:
 def test_interface_address_is_refused_with_its_network(text: str, network: str) -> None:
     (refusal,) = check_mesh_file({"behind-proxy": [text]})
     assert network in refusal.message
-
-
-def test_older_mesh_is_told_to_upgrade() -> None:
-    older = {"mesh.yaml": behind()["mesh.yaml"].replace(__version__, "0.3.0")}
-    (refusal,) = resolved({}, older).refusals
-    assert refusal.answers[0].command == "gitmesh upgrade"
 
 
 def test_proxy_in_a_podman_network_gets_a_warning() -> None:

@@ -2,10 +2,8 @@
 
 import pytest
 
-from gitmesh.core.model.format_versions import V0_3
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from tests.core.resolve.support import base_at
 from tests.core.resolve.test_instances import BASE, DEFINITION, MODULE, accepted, codes
 
 MESH = BASE["mesh.yaml"].decode()
@@ -112,16 +110,3 @@ def test_supplied_secret_crosses_only_if_shared(name, values, settings):
     files[MODULE] = DEFINITION.replace("{module: secret}", "{module: secret, source: operator}")
     assert codes(files | {"mesh.yaml": MESH + settings}) == [Code.SECRET_CROSSED]
     assert codes(files | {"mesh.yaml": f"{MESH}{settings}shared-secrets: [{name}]"}) == []
-
-
-@pytest.mark.parametrize(
-    "files",
-    [
-        SHARED,
-        {"assignments/delphi/postgres.yaml": "environment: staging"},
-        {"values/app.yaml": "environments: {production: {workers: 1}}"},
-        base_at(V0_3, "shared-secrets: [token]"),
-    ],
-)
-def test_keys_need_the_new_formats(files):
-    assert codes(base_at(V0_3) | files) == [Code.RELEASE_NEEDED]

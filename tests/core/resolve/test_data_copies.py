@@ -9,7 +9,6 @@ import pytest
 
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.declare.inputs import digest_inputs
-from gitmesh.core.model.format_versions import V0_3
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
@@ -17,7 +16,6 @@ from gitmesh.report.plans.plan import as_json
 from tests.cli.commands.backup_setup import MODULE
 from tests.core.commit_sequence import declared, resolve_next
 from tests.core.resolve.transfer_setup import START, deploy
-from tests.formats import with_release
 from tests.real import PROJECT
 
 pytestmark = pytest.mark.rule("G8")
@@ -108,17 +106,6 @@ REFUSED = {
 @pytest.mark.parametrize("case", REFUSED)
 def test_refusals(first, case):
     assert resolve_next(first.record, START, MESH, REFUSED[case])[1] == {Code.RESTORE_REFUSED}
-
-
-def test_older_formats_are_refused():
-    found, _ = resolve_next(
-        Record(),
-        START,
-        MESH,
-        {"mesh.yaml": with_release(START["mesh.yaml"], V0_3), TARGET: STAGING + copy() + KEY},
-    )
-    gated = {each.at.keys for each in found.refusals if each.code is Code.RELEASE_NEEDED}
-    assert gated >= {("restore",), ("keys-from",)}
 
 
 def test_administrators_password_is_never_lent():

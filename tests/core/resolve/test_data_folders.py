@@ -5,10 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.refusal import Code
-from tests.core.commit_sequence import Changes, deploy_first, deploy_next, resolve_next
-from tests.core.resolve.support import base_at
+from tests.core.commit_sequence import Changes, deploy_first, deploy_next, old_record, resolve_next
 from tests.core.resolve.test_upgrades import DATA, HELD, MESH, STORE, placed, postgres
 
 pytestmark = pytest.mark.rule("G8")
@@ -65,8 +63,7 @@ def test_folder_may_change_during_move_or_upgrade() -> None:
 
 
 def test_record_without_folders_resolves() -> None:
-    first = base_at(FIRST_RELEASE)
-    deploy_next(deploy_first(first, OLD), first, DEEPER)
+    deploy_next(old_record("0.1.0"), MESH, DEEPER)
     record = deploy_first(MESH, OLD)
     without = {id_: replace(each, folders={}) for id_, each in record.assignments.items()}
     deploy_next(replace(record, assignments=without), MESH, DEEPER)

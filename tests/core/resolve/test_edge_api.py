@@ -1,13 +1,11 @@
-"""The edge's admin API: a port causes a warning, and a socket requires release 0.2.0."""
+"""The edge's admin API: a port causes a warning, and a socket does not."""
 
 from __future__ import annotations
 
 import pytest
 
-from gitmesh import __version__
 from gitmesh.catalogue.lint import lint
 from gitmesh.core.model.record import EMPTY
-from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from tests.template import TEMPLATE
@@ -16,23 +14,19 @@ from tests.world import with_api_at_a_port
 CADDY = "modules/caddy/module.yaml"
 
 
-def template(at_port: bool = False, release: str = __version__) -> dict[str, bytes]:
+def template(at_port: bool = False) -> dict[str, bytes]:
     folder = TEMPLATE
     files = {str(each.relative_to(folder)): each.read_bytes() for each in folder.rglob("*") if each.is_file()}
-    files["mesh.yaml"] = files["mesh.yaml"].replace(__version__.encode(), release.encode())
     if at_port:
         files[CADDY] = with_api_at_a_port(files[CADDY].decode()).encode()
     return files
 
 
 @pytest.mark.rule("G8")
-@pytest.mark.parametrize(
-    ("at_port", "release", "codes"),
-    [(False, "0.2.0", []), (False, "0.1.0", [Code.RELEASE_NEEDED]), (True, "0.1.0", []), (True, "0.2.0", [])],
-)
-def test_only_socket_requires_newer_release(at_port: bool, release: str, codes: list[Code]) -> None:
-    mesh, wrong = load(template(at_port, release))
-    assert [each.code for each in (*wrong, *resolve(mesh, EMPTY).refusals)] == codes
+@pytest.mark.parametrize("at_port", [False, True])
+def test_socket_and_port_are_accepted(at_port: bool) -> None:
+    mesh, wrong = load(template(at_port))
+    assert [each.code for each in (*wrong, *resolve(mesh, EMPTY).refusals)] == []
 
 
 def test_lint_suggests_socket_instead_of_port() -> None:

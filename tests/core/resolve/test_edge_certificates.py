@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from gitmesh import __version__
 from gitmesh.catalogue.bundled import release_files
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE
@@ -49,7 +48,6 @@ def test_released_caddy_module_gets_the_certificate_without_a_restart() -> None:
 @pytest.mark.parametrize(
     ("old", "new", "code"),
     [
-        (__version__, "0.3.0", Code.RELEASE_NEEDED),
         ("domain: example.org", "domain: home.arpa", Code.ROUTE_BAD),
         ("domain:", "behind-proxy: [127.0.0.1]\ndomain:", Code.ROUTE_BAD),
     ],

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from gitmesh import __version__
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.codec import decode, encode
 from gitmesh.core.model.record import Record
@@ -69,11 +68,6 @@ def test_only_the_front_proxy_is_forwarded() -> None:
     _, after = edge_move({"mesh.yaml": base()["mesh.yaml"] + "behind-proxy: [127.0.0.1]\n"})
     relay = RelaySpec("127.0.0.1", 8080, NEW, RELAY_PORT, sources=("127.0.0.1/32",))
     assert build_declarations(after)["delphi"].relays == (relay,)
-
-
-def test_older_format_keeps_the_manual_move() -> None:
-    _, after = edge_move({"mesh.yaml": base()["mesh.yaml"].replace(__version__, "0.3.0")})
-    assert (after.record.transfers, after.record.of("caddy@athens").forwarded_by) == ({}, None)
 
 
 @pytest.mark.parametrize(("port", "expected"), [(31005, 31005), (31000, 31001)], ids=["free", "taken"])

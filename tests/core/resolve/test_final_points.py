@@ -6,7 +6,6 @@ from msgspec.structs import replace
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.backup import BackupSettings, saved_fact
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.mesh import Keys
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
@@ -16,16 +15,15 @@ from gitmesh.core.resolve.resolver import resolve
 from gitmesh.deploy.replay import _candidate_records
 from gitmesh.repo.load.commit import load
 from tests.core.resolve.test_previews import CACHE, FILES, previews
-from tests.formats import CURRENT_RELEASE
 
 SHOP, IDENTITY = {"assignments/athens/shop.yaml": ""}, "shop_athens"
 
 
-def resolved(record, changes, release=CURRENT_RELEASE, exclude=(), state="active"):
+def resolved(record, changes, exclude=(), state="active"):
     mesh, _ = load({path: text.encode() for path, text in (FILES | changes).items() if text}, CACHE)
     node = replace(mesh.nodes["athens"], keys=Keys(sign="sign", seal="seal", epoch=1), state=state)
     backup = BackupSettings(url="rest:https://backup.example.org", exclude=exclude)
-    return resolve(replace(mesh, gitmesh=release, backup=backup, nodes={"athens": node}), record)
+    return resolve(replace(mesh, backup=backup, nodes={"athens": node}), record)
 
 
 def requested(record):
@@ -40,7 +38,6 @@ def requested(record):
         ({}, {IDENTITY: {"data", "database"}}),
         ({"exclude": ("shop.data",)}, {IDENTITY: {"database"}}),
         ({"exclude": ("shop",)}, {}),
-        ({"release": V0_4}, {}),
     ],
 )
 def test_removed_application_needs_a_point_and_a_preview_does_not(options, expected):
@@ -87,7 +84,6 @@ def test_server_cannot_leave_before_the_point(is_one_commit):
     assert not blocked(apply_confirmations(removed.record, [saved_fact(request)]), {server: ""})
     assert not blocked(removed.record, {server: "", "purges.yaml": f"[{request}]"})
     assert any(not blocked(each, {server: ""}) for each in _candidate_records(removed.record, ()))
-    assert not blocked(resolved(EMPTY, alone, release=V0_4).record, {server: ""}, release=V0_4)
 
 
 def test_trusted_dump_is_a_security_risk_of_one_request():

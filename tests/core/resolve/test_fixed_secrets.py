@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.record import FixedSecret, Record
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from tests.core.commit_sequence import APP_VALUES, MESH, MOVED, deploy_first, deploy_next, resolve_next
-from tests.core.resolve.support import base_at
+from tests.core.commit_sequence import (
+    APP_VALUES,
+    MESH,
+    MOVED,
+    deploy_next,
+    old_record,
+    resolve_next,
+)
 from tests.core.resolve.test_requirement_renames import APP, MODULE
-from tests.formats import CURRENT_RELEASE
 
 OWN = "app@athens"
 
@@ -53,7 +56,7 @@ def test_replacing_fixed_secret_requires_was_or_fresh(before: dict[str, str]) ->
 def test_initial_fresh_does_not_regenerate_key_later() -> None:
     """`fresh: true` stays in its file, and older records did not count it."""
     everything = {"assignments/athens/app.yaml": APP_VALUES + "fresh: true\n"}
-    old = replace(deploy_first(base_at(FIRST_RELEASE), NEVER, everything), gitmesh=CURRENT_RELEASE)
+    old = old_record("0.1.0")
     assert deploy_next(old, MESH, NEVER, everything).of(OWN).begun == {"data": 1, "database": 1}
 
 
@@ -85,15 +88,8 @@ def test_removed_secret_stays_in_record() -> None:
     assert deploy_next(record, MESH, {APP: text}).of(OWN).secrets == record.of(OWN).secrets
 
 
-def test_old_records_have_no_fixed_secrets() -> None:
-    first = base_at(FIRST_RELEASE)
-    old = deploy_first(first, NEVER)
-    assert not old.of(OWN).secrets
-    fresh = {"assignments/athens/app.yaml": APP_VALUES + "fresh: [key]\n"}
-    assert resolve_next(old, first, NEVER, fresh)[1] == {Code.RELEASE_NEEDED}, (
-        "it would be made anew whenever it counts"
-    )
-    new = deploy_next(replace(old, gitmesh=CURRENT_RELEASE), MESH, NEVER)
+def test_secrets_that_an_old_record_lacks_are_taken_from_the_modules() -> None:
+    new = deploy_next(old_record("0.1.0"), MESH, NEVER)
     assert new.of(OWN).secrets == {"key": FixedSecret("alnum", 43)}
 
 

@@ -4,13 +4,11 @@ import json
 
 import pytest
 
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.hosted import SYSTEM_AUTHORITIES, authority_path
 from gitmesh.core.model.refusal import Code
 from tests.certificates import self_signed
 from tests.core.replicated import SHOP, SHOP_MODULE, accepted, declared_specs, shop_mesh
 from tests.core.resolve.support import APP, resolved
-from tests.formats import with_release
 from tests.host.hosted_postgres import issue
 from tests.template import TEMPLATE, bundled_module
 
@@ -152,12 +150,6 @@ def test_outbound_must_admit_the_server(host, outbound, is_refused):
 def test_server_has_one_administrator(host, is_refused):
     changes = {**hosted_mesh(), "assignments/sparta/postgres-external.yaml": provider_file(host=host)}
     assert codes(changes) == [Code.HOSTED_UNUSABLE] * is_refused
-
-
-def test_older_formats_are_refused():
-    changes = hosted_mesh()
-    changes["mesh.yaml"] = with_release(changes["mesh.yaml"], V0_4)
-    assert codes(changes) == [Code.RELEASE_NEEDED]
 
 
 @pytest.mark.parametrize(("old", "new"), [("  login: ", "  user: "), ("adapter: postgres", "adapter: redis")])

@@ -3,16 +3,13 @@
 import pytest
 
 from gitmesh.core.declare.declarations import build_declarations
-from gitmesh.core.model.format_versions import V0_3
 from gitmesh.core.model.image_versions import tag_of
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from tests.core.commit_sequence import resolve_next
-from tests.core.resolve.support import base_at
+from tests.core.commit_sequence import MESH, resolve_next
 from tests.core.resolve.test_upgrades import HELD, STORE, postgres
 from tests.core.resolve.transfer_setup import START
-from tests.formats import CURRENT_RELEASE
 
 OLD, NEW = f"sha256:{'a' * 64}", f"sha256:{'b' * 64}"
 FILE = "assignments/athens/tool.yaml"
@@ -32,9 +29,9 @@ jobs:
 """
 
 
-def files(images="", formats=CURRENT_RELEASE):
+def files(images=""):
     return {
-        **base_at(formats),
+        **MESH,
         "modules/tool/module.yaml": TOOL,
         FILE: f"images: {{{images}}}\n",
         "assignments/sparta/tool.yaml": "{}\n",
@@ -69,8 +66,3 @@ def test_an_override_upgrades_only_its_own_database_server():
 @pytest.mark.parametrize("images", ["web: app-2", f"typo: '2@{NEW}'", f"web: 'sha-4f2@{NEW}'"])
 def test_an_unusable_override_is_refused(images):
     assert resolve_next(EMPTY, files(images))[1] == {Code.SCHEMA}
-
-
-def test_an_override_needs_its_format():
-    found, _ = resolve_next(EMPTY, files(f"web: 'app-2@{NEW}'", V0_3))
-    assert [each.code for each in found.refusals if each.at.file == FILE] == [Code.RELEASE_NEEDED]

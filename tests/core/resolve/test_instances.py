@@ -4,11 +4,10 @@ import pytest
 
 from gitmesh.catalogue.lint import lint
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs
-from gitmesh.core.model.format_versions import V0_3
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from tests.cases.support import mesh_files
-from tests.core.resolve.support import APP, BASE_CASE, base_at, resolved
+from tests.core.resolve.support import APP, BASE_CASE, resolved
 
 BASE = mesh_files(BASE_CASE)
 MODULE = "modules/app/module.yaml"
@@ -60,10 +59,6 @@ def test_similar_long_names_share_nothing():
 def test_one_mistake_gives_one_refusal(changes, code, file):
     _, refusals = resolved(instance("blog") | instance("news") | changes)
     assert [(each.code, each.at.file) for each in refusals] == [(code, file)]
-
-
-def test_older_formats_refuse_instances():
-    assert [each.code for each in resolved(base_at(V0_3) | instance("blog"))[1]] == [Code.RELEASE_NEEDED]
 
 
 def test_lint_reports_a_module_once():

@@ -6,7 +6,6 @@ import json
 
 import pytest
 
-from gitmesh import __version__
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs, select_nodes
 from gitmesh.core.model.codec import DecodeError, decode, encode
@@ -36,8 +35,8 @@ def gate(**keys: object) -> dict[str, str]:
     return {GATE_FILE: json.dumps(keys)}
 
 
-def mesh_file(more: str = "", release: str = __version__) -> dict[str, str]:
-    return {"mesh.yaml": base()["mesh.yaml"].replace(__version__, release) + more}
+def mesh_file(more: str = "") -> dict[str, str]:
+    return {"mesh.yaml": base()["mesh.yaml"] + more}
 
 
 def steps(old: Resolution, new: Resolution) -> set[tuple[str, Verb, str]]:
@@ -126,13 +125,6 @@ def test_malformed_entries_are_refused(keys: dict[str, object]) -> None:
     assert codes(resolved({}, gate(**keys))) == [Code.VALUE_TYPE]
 
 
-def test_older_formats_publish_nothing_new_and_refuse_the_keys() -> None:
-    published = json.dumps(encode(build_declarations(resolved({}, mesh_file(release="0.3.0")))))
-    assert not any(f'"{key}"' in published for key in ("connects", "outbound", "isolation", "exposure"))
-    files = mesh_file("isolation: enforce\n", "0.3.0") | gate(connects=["app"], outbound=[])
-    assert codes(resolved({}, files)) == [Code.RELEASE_NEEDED] * 3
-
-
 def test_plan_shows_paths_and_restarts_nothing() -> None:
     old = resolved({}, gate(connects=["node:athens:53/udp"]))
     new = resolved({}, gate(connects=["app"], outbound=[]) | mesh_file("isolation: enforce\n"))
@@ -161,11 +153,6 @@ def test_interface_addresses_belong_to_their_node() -> None:
     resolution = resolved({}, athens_with("192.168.1.7", "2001:DB8::7", at_another_site))
     exposure = build_declarations(resolution)["sparta"].exposure
     assert exposure["athens"].addresses == ("192.168.1.7", "2001:db8::7", "athens.example.org")
-
-
-def test_interface_addresses_need_their_format() -> None:
-    files = mesh_file(release="0.3.0") | athens_with("192.168.1.7")
-    assert codes(resolved({}, files)) == [Code.RELEASE_NEEDED]
 
 
 @pytest.mark.parametrize("text", ["192.168.1.0/24", "nas.example.org", "2001:db8::7%eth0"])

@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.core.model.format_versions import V0_2
 from gitmesh.core.model.refusal import Code
 from tests.core.commit_sequence import declared, deploy_first, resolve_next
-from tests.core.resolve.support import base_at
 from tests.core.resolve.test_routes import APP, resolved
-from tests.formats import CURRENT_RELEASE
 from tests.real import PROJECT
 
 CASE = PROJECT / "tests/cases/refused/issuer-untrusted--local-name"
@@ -17,15 +14,11 @@ FILES = {str(each.relative_to(CASE)): each.read_text() for each in CASE.rglob("*
 
 
 @pytest.mark.rule("B23")
-@pytest.mark.parametrize(("release", "names"), [(CURRENT_RELEASE, ["sso.example.org"]), (V0_2, [])])
-def test_only_clients_resolve_the_issuer_to_the_edge(release: str, names: list[str]) -> None:
-    files = FILES | {
-        **base_at(release),
-        "assignments/sparta/sso.yaml": "values: {web.name: SSO.example.org.}\n",
-    }
+def test_only_clients_resolve_the_issuer_to_the_edge() -> None:
+    files = FILES | {"assignments/sparta/sso.yaml": "values: {web.name: SSO.example.org.}\n"}
     found, _ = resolve_next(deploy_first(files), files)
     specs = declared(found).assignments
-    assert specs["wiki@athens"].hosts == dict.fromkeys(names, found.mesh.nodes["delphi"].address)
+    assert specs["wiki@athens"].hosts == {"sso.example.org": found.mesh.nodes["delphi"].address}
     assert not specs["app@athens"].hosts
 
 

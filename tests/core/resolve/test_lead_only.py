@@ -29,7 +29,6 @@ def test_replicas_omit_the_container():
         ("web", {}, Code.REPLICA_UNSAFE),
         ("redis", {}, Code.REPLICA_UNSAFE),
         ("worker", {"edit": changed("worker", update="start-first", health={"tcp": 1})}, Code.REPLICA_UNSAFE),
-        ("worker", {"release": "0.5.0"}, Code.RELEASE_NEEDED),
     ],
 )
 def test_refused_even_without_replicas(name, options, code):

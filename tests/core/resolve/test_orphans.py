@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.data.orphans import MAX_PURGED
 from gitmesh.core.declare.declarations import build_declarations
-from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.record import Orphan, PurgedResource
 from gitmesh.core.model.refusal import Code
 from tests.cases.support import mesh_files
@@ -22,7 +21,6 @@ from tests.core.commit_sequence import (
     resolve_next,
 )
 from tests.core.resolve.support import APP, BASE_CASE
-from tests.formats import with_release
 
 
 @pytest.mark.rule("D5")
@@ -42,14 +40,8 @@ def test_orphans_are_reclaimed_and_ids_never_reused() -> None:
             "app_athens",
         ),
     }
-    older = {**gone, "mesh.yaml": with_release(DROP, FIRST_RELEASE)}
-    for since, told in ((older, {}), (gone, {"app_athens": "app@athens.database"})):
-        left = (
-            declared(resolve_next(deploy_first(MESH), since)[0], "sparta")
-            .assignments["postgres@sparta"]
-            .provides
-        )
-        assert left["postgres-database"].left == told, "its server lets it in no more, wherever that runs"
+    server = declared(resolve_next(deploy_first(MESH), gone)[0], "sparta").assignments["postgres@sparta"]
+    assert server.provides["postgres-database"].left == {"app_athens": "app@athens.database"}
     back, codes = resolve_next(record)
     assert not codes
     assert {id_: each.requirement for id_, each in back.taken_up.items()} == {"o1": "data", "o2": "database"}

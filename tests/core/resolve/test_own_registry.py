@@ -5,12 +5,10 @@ from msgspec.structs import replace
 
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs
 from gitmesh.core.model.backup import RemovedState
-from gitmesh.core.model.format_versions import V0_3
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.kept_images import PREVIOUS_IMAGES
 from tests.core.commit_sequence import MESH, declared, resolve_next
-from tests.formats import CURRENT_RELEASE
 from tests.template import bundled_module
 
 HOST, ID, MODULE = "registry.example.org", "registry@sparta", "modules/registry/module.yaml"
@@ -97,11 +95,9 @@ def test_new_port_affects_the_nodes_that_pull():
 @pytest.mark.parametrize(
     ("path", "old", "new", "code"),
     [
-        ("mesh.yaml", CURRENT_RELEASE, V0_3, Code.RELEASE_NEEDED),
         (MODULE, "node:", "other:", Code.SCHEMA),
         (MODULE, "docker.io", HOST, Code.CYCLE),
     ],
 )
 def test_unusable_registry_is_refused(path, old, new, code):
-    portable = files() | {MODULE: files()[MODULE].replace("keep-capabilities", "#")}
-    assert resolve_next(EMPTY, portable, {path: portable[path].replace(old, new)})[1] == {code}
+    assert resolve_next(EMPTY, files(), {path: files()[path].replace(old, new)})[1] == {code}

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import ProvisionSpec
-from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.record import EMPTY, Arrival, DataOrigin, Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
@@ -28,7 +27,7 @@ from tests.core.commit_sequence import (
     deploy_next,
     resolve_next,
 )
-from tests.core.resolve.support import APP, BASE_CASE, base_at
+from tests.core.resolve.support import APP, BASE_CASE
 
 
 @pytest.mark.rule("G8")
@@ -219,21 +218,6 @@ def test_fresh_restarts_lost_directory() -> None:
     assert not record.of("app@athens").moving and set(record.orphans) == {"o1"}
 
 
-@pytest.mark.rule("G8")
-def test_provider_change_is_refused_in_older_formats() -> None:
-    old = {**base_at(FIRST_RELEASE), STORE: "uses: []\n"}
-    before = deploy_first(old, AT_SPARTA)
-    found, codes = resolve_next(before, old, {APP: PINNED})
-    assert codes == {Code.MOVE_UNSAID}
-    assert [each.command for each in found.refusals[0].answers] == [
-        "gitmesh upgrade",
-        "gitmesh assign app athens --fresh database",
-        "gitmesh pin app@athens database postgres@sparta",
-    ]
-    record = deploy_next(before, old, {APP: PINNED + "fresh: [database]\n"})
-    assert not record.of("app@athens").fresh and not record.of("app@athens").begun
-
-
 def moves(more: str = "") -> Changes:
     return {APP: None, MOVED: f"{APP_VALUES}as: app_athens\n{more}"}
 
@@ -249,8 +233,6 @@ def test_directory_move_stays_declared_in_later_deploys() -> None:
     assert told(deploy_next(before, MESH, moves()), MESH, said)
     assert told(deploy_next(before, MESH, said), MESH, moves()), "the word may be tidied away"
     assert not told(deploy_next(before, MESH, said), MESH, moves("fresh: [data]\n"))
-    first = base_at(FIRST_RELEASE)
-    assert not told(deploy_first(first), first, moves("moved: {data: true}\n")), "older nodes refuse the key"
 
 
 @pytest.mark.rule("G8", "D5")
@@ -283,7 +265,6 @@ def test_external_database_starts_empty_only_with_fresh(word: str) -> None:
 
 
 def test_unsupported_or_unsafe_source_is_refused() -> None:
-    assert resolve_next(EMPTY, base_at(FIRST_RELEASE), {APP: APP_VALUES + FROM})[1] == {Code.RELEASE_NEEDED}
     assert resolve_next(EMPTY, MESH, {APP: APP_VALUES + FROM.replace("{database:", "{data:")})[1] == {
         Code.KEY_UNKNOWN
     }

@@ -3,7 +3,6 @@
 import pytest
 
 from gitmesh.core.declare.network import published_network
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.isolation import Port
 from gitmesh.core.model.port_range import occupied_ports
 from gitmesh.core.model.record import EMPTY
@@ -23,8 +22,7 @@ from gitmesh.host.runtimes.run_options import build_run_options
 from gitmesh.repo.load.commit import load
 from tests.cases.support import mesh_files
 from tests.core.commit_sequence import declared
-from tests.core.resolve.support import BASE_CASE, MESH_YAML
-from tests.formats import CURRENT_RELEASE, with_release
+from tests.core.resolve.support import BASE_CASE
 
 ID, IMAGE = "tool@athens", f"docker.io/library/tool:1@sha256:{'a' * 64}"
 RANGE = "number: 10000-10100, protocol: udp, reach: public"
@@ -43,12 +41,12 @@ def tool(container="tty: false", port="", site=SITE, assignment="{}", name="tool
     }
 
 
-def with_base(files, release=CURRENT_RELEASE):
-    return mesh_files(BASE_CASE) | {"mesh.yaml": with_release(MESH_YAML, release).encode()} | files
+def with_base(files):
+    return mesh_files(BASE_CASE) | files
 
 
-def resolved(files, refused=(), release=CURRENT_RELEASE):
-    mesh, refusals = load(with_base(files, release))
+def resolved(files, refused=()):
+    mesh, refusals = load(with_base(files))
     resolution = resolve(mesh, EMPTY)
     assert [each.code for each in (*refusals, *resolution.refusals)] == list(refused)
     return resolution
@@ -61,11 +59,6 @@ def filled(files):
 def options(files, name):
     found = build_run_options(ID, "c", filled(files).containers["c"], (), str).options
     return [value for option, value in found if option == name]
-
-
-@pytest.mark.parametrize("files", [tool(port=RANGE), tool(FOLDER), tool("groups: [44]")])
-def test_older_formats_refuse_each(files):
-    resolved(files, [Code.RELEASE_NEEDED], V0_4)
 
 
 @pytest.mark.parametrize(

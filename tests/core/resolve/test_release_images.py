@@ -1,16 +1,12 @@
-"""Release jobs need format 0.4.0 and their own container, and the record keeps their images in order."""
+"""Release jobs need their own container, and the record keeps their images in order."""
 
-from gitmesh.core.model.format_versions import V0_3
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from tests.core.commit_sequence import resolve_next
-from tests.core.resolve.support import base_at
-from tests.formats import CURRENT_RELEASE
 
 
-def files(digit: str = "a", where: str = "like", formats: str = CURRENT_RELEASE) -> dict[str, str]:
+def files(digit: str = "a", where: str = "like") -> dict[str, str]:
     return {
-        **base_at(formats),
         "modules/tool/module.yaml": "module: tool\n"
         f"containers: {{tool: {{image: 'docker.io/library/tool:1@sha256:{digit * 64}'}}}}\n"
         f"jobs: {{migrate: {{at: release, {where}: tool, command: [migrate]}}}}\n",
@@ -18,8 +14,7 @@ def files(digit: str = "a", where: str = "like", formats: str = CURRENT_RELEASE)
     }
 
 
-def test_release_job_needs_its_format_and_own_container():
-    assert resolve_next(EMPTY, files(formats=V0_3))[1] == {Code.RELEASE_NEEDED}
+def test_release_job_needs_its_own_container():
     assert resolve_next(EMPTY, files(where="in"))[1] == {Code.SCHEMA}
 
 

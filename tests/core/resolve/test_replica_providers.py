@@ -11,7 +11,6 @@ from gitmesh.assess.uses import uses_of
 from gitmesh.assess.what_if import private_queues
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs, select_nodes
-from gitmesh.core.model.format_versions import V0_5
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
@@ -20,14 +19,13 @@ from gitmesh.core.resolve.checks.redis_capacity import full_redis_warnings, igno
 from tests.cases.support import mesh_files
 from tests.core.replicated import SHOP, SHOP_MODULE, accepted, declared_specs, shop_file, shop_mesh
 from tests.core.resolve.support import BASE_CASE, resolved
-from tests.formats import CURRENT_RELEASE, with_release
 from tests.template import bundled_module, template
 
 pytestmark = pytest.mark.rule("B26")
 QUEUE = "queue: {module: redis, exclusive: true}"
 
 
-def mesh(*replicas, requires="", release=CURRENT_RELEASE, **settings):
+def mesh(*replicas, requires="", **settings):
     bundled = {path: blob for path, blob in template().items() if path.startswith("contracts/")}
     bundled |= bundled_module("redis") | bundled_module("prometheus")
     files = shop_mesh(*replicas, **settings) | {path: blob.decode() for path, blob in bundled.items()}
@@ -37,7 +35,6 @@ def mesh(*replicas, requires="", release=CURRENT_RELEASE, **settings):
     if requires == QUEUE:
         module = module.replace("      NODE:", "      REDIS_URL_FILE: {file: '${queue:url}'}\n      NODE:")
     return files | {
-        "mesh.yaml": with_release(files["mesh.yaml"], release),
         "modules/shop/module.yaml": module,
         "assignments/delphi/redis.yaml": "",
         "assignments/delphi/prometheus.yaml": "",
@@ -184,7 +181,7 @@ def test_closed_preview_gives_up_only_its_own_queue():
 
 
 def test_ordinary_redis_consumer_is_declared_as_before():
-    specs = declared_specs(accepted(mesh(requires="cache: {module: redis}", release=V0_5)))
+    specs = declared_specs(accepted(mesh(requires="cache: {module: redis}")))
     assert [each.asks for each in specs["redis@delphi"].provides["redis"].consumers] == [{}]
 
 
@@ -198,10 +195,8 @@ def test_private_queue_is_lost_with_each_copy():
     assert found == [("shop@athens", "jobs"), ("shop@sparta", "jobs")]
 
 
-def test_sticky_route_needs_its_release():
+def test_sticky_route_is_planned_and_declared():
     values = {"web.name": "shop.example.org", "web.sticky": True}
-    refusals = resolved(mesh("sparta", release=V0_5, values=values))[1]
-    assert [each.code for each in refusals] == [Code.RELEASE_NEEDED]
     plain = accepted(mesh("sparta"))
     sticky = accepted(mesh("sparta", values=values), plain.record)
     assert any("sticky" in each.key for each in plan_mesh(plain, sticky).differences)
@@ -211,17 +206,16 @@ def test_sticky_route_needs_its_release():
 
 
 @pytest.mark.parametrize(
-    ("contract", "release", "revoked", "nodes"),
+    ("contract", "revoked", "nodes"),
     [
-        ("scrape", CURRENT_RELEASE, False, ["athens", "sparta"]),
-        ("scrape-token", CURRENT_RELEASE, False, ["athens", "sparta"]),
-        ("scrape-token", CURRENT_RELEASE, True, ["athens"]),
-        ("scrape", V0_5, False, ["athens"]),
+        ("scrape", False, ["athens", "sparta"]),
+        ("scrape-token", False, ["athens", "sparta"]),
+        ("scrape-token", True, ["athens"]),
     ],
 )
-def test_prometheus_scrapes_every_trusted_copy(contract, release, revoked, nodes):
+def test_prometheus_scrapes_every_trusted_copy(contract, revoked, nodes):
     requires = f"scraped: {{module: {contract}, address: '${{http:address}}'}}"
-    resolution = accepted(mesh("sparta", requires=requires, release=release))
+    resolution = accepted(mesh("sparta", requires=requires))
     if revoked:
         resolution.mesh.nodes["sparta"] = replace(resolution.mesh.nodes["sparta"], state="revoked")
     declaration = build_declarations(resolution)["delphi"]

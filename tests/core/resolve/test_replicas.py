@@ -9,7 +9,6 @@ from gitmesh.assets import asset
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs, select_nodes
 from gitmesh.core.model.codec import encode_document
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.record import from_json, to_json
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.replicas import all_copies, lead_of
@@ -20,7 +19,7 @@ from gitmesh.host.providers.provision import ProvisionResult
 from gitmesh.host.pull.reporting.node_documents import answers_by_node
 from tests.cases.support import HERE, mesh_files
 from tests.core.replicated import SHOP, SHOP_MODULE, accepted, declared_specs, shop_file, shop_mesh
-from tests.core.resolve.support import BASE_CASE, base_at, resolved
+from tests.core.resolve.support import BASE_CASE, resolved
 
 pytestmark = pytest.mark.rule("B26")
 
@@ -156,7 +155,6 @@ LOCAL_SERVER = {
     ),
 }
 REFUSED = {
-    "older formats": (THREE | base_at(V0_4), Code.RELEASE_NEEDED),
     "unknown node": (shop_mesh("spatra"), Code.NODE_UNKNOWN),
     "repeated node": (shop_mesh("sparta", "sparta"), Code.SCHEMA),
     "own node": (shop_mesh("athens"), Code.REPLICA_UNSAFE),

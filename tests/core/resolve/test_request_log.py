@@ -13,7 +13,6 @@ from gitmesh.core.resolve.checks.routes import request_log_warnings
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from tests.core.resolve.test_edge_api import template
-from tests.formats import CURRENT_RELEASE
 
 
 def loaded(value="true", **options):
@@ -32,12 +31,9 @@ def test_setting_changes_only_the_adapters_options():
     assert not list(request_log_warnings(loaded()[0]))
 
 
-@pytest.mark.parametrize(
-    ("value", "release", "is_refused"),
-    [("true", "0.4.0", True), ("false", "0.4.0", False), ("7", CURRENT_RELEASE, True)],
-)
-def test_setting_is_validated(value, release, is_refused):
-    mesh, wrong = loaded(value, release=release)
+@pytest.mark.parametrize(("value", "is_refused"), [("true", False), ("false", False), ("7", True)])
+def test_setting_is_validated(value, is_refused):
+    mesh, wrong = loaded(value)
     assert bool(wrong or resolve(mesh, EMPTY).refusals) == is_refused
 
 

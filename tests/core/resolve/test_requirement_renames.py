@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code, Drop, Put
 from gitmesh.core.resolve.requirement_renames import unused_data_warnings
 from tests.cases.support import mesh_files
 from tests.core.commit_sequence import APP_VALUES, MESH, declared, deploy_next, resolve_next
-from tests.core.resolve.support import BASE_CASE, base_at
+from tests.core.resolve.support import BASE_CASE
 
 APP = "modules/app/module.yaml"
 MODULE = mesh_files(BASE_CASE)[APP].decode()
@@ -95,17 +94,6 @@ def test_late_was_moves_no_data() -> None:
     record = deploy_next(deploy_next(Record(), MESH), MESH, renamed(("data", "files")), placed)
     late = deploy_next(record, MESH, renamed(("data", "files"), says={"files": "data"}), placed)
     assert not late.of("app@athens").was and set(late.orphans) == {"o1"}
-
-
-def test_rename_in_older_formats_requires_release() -> None:
-    change = renamed(("key", "token"), says={"token": "key"})
-    first = base_at(FIRST_RELEASE)
-    before = deploy_next(Record(), first)
-    assert resolve_next(before, first, change)[1] == {Code.RELEASE_NEEDED}
-    record = deploy_next(before, MESH, change)
-    assert resolve_next(record, first, renamed(("key", "token")))[1] == {Code.RELEASE_NEEDED}, (
-        "nor can it go back"
-    )
 
 
 def test_assignment_may_use_old_requirement_name() -> None:

@@ -5,12 +5,11 @@ import pytest
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.data.receipts import receipt_of
 from gitmesh.core.definition.provides import provision_warnings
-from gitmesh.core.model.format_versions import V0_5, V0_6
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import TransferPhase, TransferProgress
 from gitmesh.core.resolve.checks.resource_name_checks import resource_name_warnings
-from gitmesh.core.resolve.resolver import resolve
+from gitmesh.repo.conversions.records import as_once_deployed
 from gitmesh.repo.load.commit import load
 from tests.cases.support import mesh_files
 from tests.core.commit_sequence import (
@@ -19,11 +18,13 @@ from tests.core.commit_sequence import (
     declared,
     deploy_first,
     deploy_next,
+    old_record,
+    resolve_as,
     resolve_next,
 )
 from tests.core.data.histories import BASE, NODES
-from tests.core.resolve.support import APP, BASE_CASE, base_at
-from tests.formats import CURRENT_FORMAT, CURRENT_RELEASE
+from tests.core.resolve.support import APP, BASE_CASE
+from tests.formats import CURRENT_FORMAT
 
 pytestmark = pytest.mark.rule("B14", "G8")
 POSTGRES = "modules/postgres/module.yaml"
@@ -38,9 +39,8 @@ IDLE = {
 REMOVED = {APP: None, **IDLE}
 
 
-def serving(name="'${consumer:as}'", release=CURRENT_RELEASE):
+def serving(name="'${consumer:as}'"):
     return {
-        **base_at(release),
         POSTGRES: BASE[POSTGRES].replace("'${consumer:as}'", name),
     }
 
@@ -51,9 +51,7 @@ def names(resolution, provider="postgres@sparta"):
 
 
 def warned(resolution):
-    return [
-        each.subject for each in resource_name_warnings(resolution.reader, resolution.record, CURRENT_FORMAT)
-    ]
+    return [each.subject for each in resource_name_warnings(resolution.reader, resolution.record)]
 
 
 @pytest.mark.parametrize(
@@ -88,19 +86,17 @@ def test_retained_data_keeps_its_name():
     assert not resolve_next(removed.record, serving("shop"), IDLE)[1]
 
 
-def test_older_format_is_refused_once_a_name_is_recorded():
-    record = deploy_first(serving(PREFIXED))
-    assert resolve_next(record, serving(PREFIXED, V0_5))[1] == {Code.RESOURCE_NAME_CHANGED}
-
-
-def test_consumer_of_an_older_format_keeps_its_database_until_the_served_one_is_confirmed():
-    record = old = deploy_first(serving(PREFIXED, V0_5))
-    assert resolve_next(old, serving(PREFIXED, V0_6), SECOND)[1] == {Code.RESOURCE_NAME_BAD}
-    for release in (V0_5, CURRENT_RELEASE, CURRENT_RELEASE, CURRENT_RELEASE):
-        changed = {path: text.encode() for path, text in serving(PREFIXED, release).items()}
-        found = resolve(load(mesh_files(BASE_CASE) | changed)[0], record)
-        assert (found.refusals, names(found), warned(found)) == ((), {}, ["app@athens.database"])
+@pytest.mark.parametrize("is_replayed", [False, True])
+def test_consumer_of_an_older_format_keeps_its_database_until_the_served_one_is_confirmed(is_replayed):
+    record = old_record("0.5.0")  # it is the same whichever name the server served
+    if is_replayed:
+        record = as_once_deployed(resolve_as("0.5.0", serving(PREFIXED)).record)
+    assert (record.gitmesh, record.formats) == ("0.5.0", CURRENT_FORMAT if is_replayed else "0.5.0")
+    for _ in range(2):
+        found, codes = resolve_next(record, serving(PREFIXED))
+        assert (codes, names(found), warned(found)) == (set(), {}, ["app@athens.database"])
         record = found.record
+    assert (record.of("app@athens").resources["database"].served, record.orphans) == ("x_app_athens", {})
     assert names(resolve_next(record, serving(PREFIXED), SECOND)[0]) == {"app_delphi": "x_app_delphi"}
     assert resolve_next(record, serving())[1] == {Code.RESOURCE_NAME_CHANGED}
     confirmed, codes = resolve_next(record, serving(PREFIXED), CONFIRMED)
@@ -159,14 +155,9 @@ def test_retained_data_keeps_its_name_when_the_consumer_returns_at_another_provi
     assert copies <= {("postgres@sparta", "x_app_athens"), ("other@delphi", "y_app_athens")}
 
 
-@pytest.mark.parametrize(
-    ("release", "expected"), [(CURRENT_RELEASE, {"app_athens": "x_app_athens"}), (V0_5, {})]
-)
-def test_fresh_start_elsewhere_leaves_an_orphan_with_the_old_name(release, expected):
-    record = deploy_first(TWO_PREFIXES | serving(PREFIXED, release))
-    files = {path: text.encode() for path, text in TWO_PREFIXES.items()}
-    mesh = load(mesh_files(BASE_CASE) | files)[0]
-    record = resolve(mesh, resolve(mesh, record).record).record  # the second deploy uses the new formats
+@pytest.mark.parametrize(("is_old", "expected"), [(False, {"app_athens": "x_app_athens"}), (True, {})])
+def test_fresh_start_elsewhere_leaves_an_orphan_with_the_old_name(is_old, expected):
+    record = deploy_next(old_record("0.5.0") if is_old else Record(), TWO_PREFIXES)
     found, codes = resolve_next(record, TWO_PREFIXES, {APP: TO_OTHER + "fresh: [database]\n"})
     assert (codes, names(found)) == (set(), expected)
     assert names(found, "other@delphi") == {"app_athens": "y_app_athens"}

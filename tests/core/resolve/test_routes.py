@@ -7,7 +7,6 @@ from functools import cache
 
 import pytest
 
-from gitmesh import __version__
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs, select_nodes
 from gitmesh.core.model.declaration import ConsumerSpec, GuardSpec, SiteSpec
@@ -17,7 +16,6 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.review import changed_values
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
-from tests.formats import CURRENT_RELEASE, with_release
 from tests.template import TEMPLATE
 
 CONTAINER = f"containers: {{main: {{image: 'example.org/a:1@sha256:{'0' * 64}', publish: [http]}}}}\n"
@@ -116,7 +114,6 @@ def test_sign_in_is_refused_unless_it_can_be_enforced() -> None:
             dict.fromkeys((GATE_FILE, "modules/gate/module.yaml", "contracts/forward-auth.yaml"), ""),
             Code.NO_PROVIDER,
         ),
-        ({"mesh.yaml": base()["mesh.yaml"].replace(__version__, "0.2.0")}, Code.RELEASE_NEEDED),
         ({caddy: base()[caddy].partition("    provisioner:")[0]}, Code.ROUTE_BAD),
     ):
         assert codes(resolved({"sign-in": True}, files)) == [code]
@@ -211,34 +208,17 @@ def test_guarded_port_is_open_only_to_wired_nodes(uses: list[str], gate: str, no
     )
 
 
-def with_health_check(port: object, release: str) -> dict[str, str]:
-    return {
-        "modules/app/module.yaml": APP.replace(
-            "publish:", f"health: {{http: {{port: {port}, path: /}}}}, publish:"
-        ),
-        "mesh.yaml": with_release(base()["mesh.yaml"], release),
-    }
-
-
 @pytest.mark.parametrize(("port", "hosts"), [("http", {"main": "app.example.org"}), (9000, {})])
-def test_health_check_learns_the_route_name_without_a_restart(port: object, hosts: dict[str, str]) -> None:
-    before, after = (resolved({}, with_health_check(port, each)) for each in ("0.3.0", CURRENT_RELEASE))
-    old, new = (build_declarations(each)["athens"].assignments["app@athens"] for each in (before, after))
-    assert (old.health_hosts, new.health_hosts) == ({}, hosts)
-    assert old.containers == new.containers
+def test_health_check_learns_the_route_name(port: object, hosts: dict[str, str]) -> None:
+    module = APP.replace("publish:", f"health: {{http: {{port: {port}, path: /}}}}, publish:")
+    declared = build_declarations(resolved({}, {"modules/app/module.yaml": module}))
+    assert declared["athens"].assignments["app@athens"].health_hosts == hosts
 
 
-def test_new_route_name_reaches_the_health_check() -> None:
-    files = with_health_check("http", CURRENT_RELEASE)
-    before, after = resolved({}, files), resolved({"name": "new.example.org"}, files)
-    affected = select_nodes(after, affected_nodes(digest_inputs(before), digest_inputs(after)))
-    spec = build_declarations(affected)["athens"].assignments["app@athens"]
-    assert spec.health_hosts == {"main": "new.example.org"}
-
-
-def test_older_formats_take_the_route_name_from_a_local_edge() -> None:
+def test_stored_declaration_without_health_hosts_takes_the_route_name_from_a_local_edge() -> None:
+    module = APP.replace("publish:", "health: {http: {port: http, path: /}}, publish:")
     local = {"assignments/delphi/app.yaml": assignment({"name": "Local.example.org"})}
-    declared = build_declarations(resolved({}, with_health_check("http", "0.3.0") | local))
+    declared = build_declarations(resolved({}, {"modules/app/module.yaml": module} | local))
     for node, host in (("delphi", "local.example.org"), ("athens", "")):
         container = declared[node].assignments[f"app@{node}"].containers["main"]
         assert host_at_local_edge(declared[node], container) == host

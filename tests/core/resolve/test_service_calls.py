@@ -6,7 +6,6 @@ import pytest
 
 from gitmesh.catalogue.bundled import release_files
 from gitmesh.core.model.codec import encode
-from gitmesh.core.model.format_versions import V0_6
 from gitmesh.core.model.isolation import Destination
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.revision import copy_digest
@@ -35,7 +34,6 @@ from tests.core.called_services import (
     staging,
 )
 from tests.core.random_edits import node_file
-from tests.formats import with_release
 
 pytestmark = pytest.mark.rule("B27")
 
@@ -261,7 +259,6 @@ def test_private_route_accepts_other_neighbours(changes):
         (replicated(**{"web.sign-in": True}) | SIGN_ON, Code.REPLICA_UNSAFE),
         (replicated(**{"web.allow": ["192.0.2.0/24"]}), Code.ROUTE_BAD),
         (replicated(**{"web.name": "api.home.arpa"}), Code.ISSUER_UNTRUSTED),
-        ({"mesh.yaml": with_release(FILES["mesh.yaml"], V0_6)}, Code.RELEASE_NEEDED),
     ],
 )
 def test_call_that_would_fail_is_refused(changes, code):

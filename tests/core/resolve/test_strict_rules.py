@@ -1,16 +1,15 @@
-"""Rules that warn in the released formats and refuse from 0.5.0, and the warnings about chosen paths."""
+"""Rules that a mesh of an earlier release may break, and the warnings about chosen paths."""
 
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import V0_4, V0_5
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.path_warnings import ownership_warnings, unmounted_path_warnings
 from gitmesh.core.resolve.resolver import resolve
 from tests.cases.support import mesh_files
-from tests.core.commit_sequence import APP_VALUES, deploy_first, resolve_next
-from tests.core.resolve.support import APP, BASE_CASE, base_at
+from tests.core.commit_sequence import APP_VALUES, deploy_first, resolve_as, resolve_next
+from tests.core.resolve.support import APP, BASE_CASE
 from tests.template import TEMPLATE
 
 BASE = {path: blob.decode() for path, blob in mesh_files(BASE_CASE).items()}
@@ -66,13 +65,10 @@ STAGING = "environment: staging"
         ({OTHER_VAULT: "module: vault\n"}, Code.SEAT_BREAK_GLASS, "other@delphi"),
     ],
 )
-def test_rule_warns_until_the_commit_that_names_the_release(changes, code, subject):
-    old, codes = resolve_next(EMPTY, base_at(V0_4), changes)
-    assert codes == set()
-    assert [(each.code, each.subject) for each in old.warnings] == [(code, subject)]
-    new, _ = resolve_next(old.record, changes)
-    assert new.warnings == ()
-    assert [each.code for each in new.refusals] == [code]
+def test_rule_spares_only_a_mesh_of_an_earlier_release(changes, code, subject):
+    assert resolve_as("0.4.0", changes).refusals == ()
+    new, _ = resolve_next(EMPTY, changes)
+    assert [(each.code, each.subject) for each in new.refusals] == [(code, subject)]
 
 
 @pytest.mark.parametrize(
@@ -93,8 +89,8 @@ def test_mesh_that_keeps_the_rules_resolves(changes):
 )
 def test_both_logins_must_satisfy_narrow(constraint, is_unmet):
     changes, expected = narrowed(f"{{user: {{{constraint}}}}}"), [Code.NARROW_UNMET] * is_unmet
-    old, codes = resolve_next(EMPTY, base_at(V0_5), changes)
-    assert codes == set() and [each.code for each in old.warnings] == expected
+    old = resolve_as("0.5.0", changes)
+    assert old.refusals == ()
     upgraded, codes = resolve_next(old.record, changes)
     assert codes == set() and [each.code for each in upgraded.warnings] == expected
     new, _ = resolve_next(EMPTY, changes)
@@ -140,7 +136,6 @@ def test_data_upgrade_needs_a_new_digest(name, rule, old, new):
     confirmed = {path: f"{text}exceptions: {{'{new}@{'0' * 12}': The registry confirmed it.}}\n"}
     for changes in (pinned, confirmed, module(f"{old}.1")):
         assert Code.IMAGE_DIFFERS not in resolve_next(record, changes)[1]
-    assert deploy_first(base_at(V0_4), module(old)).tags == {}
 
 
 def with_folder(default):

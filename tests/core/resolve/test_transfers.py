@@ -9,7 +9,6 @@ from gitmesh.assess.what_if import losses_of
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.data.orphans import purge_warning
 from gitmesh.core.data.receipts import receipt_of
-from gitmesh.core.model.format_versions import V0_2, V0_5, V0_6
 from gitmesh.core.model.record import DataOrigin, PurgedResource, Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import Endpoint, Storage, TransferPhase, TransferProgress, replaced_paths
@@ -23,7 +22,7 @@ from tests.core.commit_sequence import (
     resolve_next,
 )
 from tests.core.data.histories import BASE, NODES
-from tests.core.resolve.support import APP, base_at
+from tests.core.resolve.support import APP
 from tests.core.resolve.transfer_setup import (
     CLUSTER,
     DATA,
@@ -41,7 +40,6 @@ from tests.core.resolve.transfer_setup import (
     revoke,
     transfers,
 )
-from tests.formats import CURRENT_RELEASE, with_release
 
 
 def orphans(record: Record) -> list[tuple[str, str]]:
@@ -92,7 +90,6 @@ def test_consumers_hold_while_their_server_moves(first):
 @pytest.mark.parametrize(
     "change",
     [
-        {**MOVE, **base_at(V0_2)},
         {**MOVE, **revoke("athens")},
         {**MOVE, MOVED: SETTINGS + "moved: [data]\n"},
         {**MOVE, MOVED: SETTINGS + "fresh: [data]\n"},
@@ -215,9 +212,9 @@ def test_restore_request_is_consumed_once(first):
 LOG = "server: postgres_sparta, until: '2027-01-31T18:04:59Z'"
 
 
-def replay(log=LOG, *, name="database", more="", formats=CURRENT_RELEASE, backup="continuous: 7d, "):
+def replay(log=LOG, *, name="database", more="", backup="continuous: 7d, "):
     request = f"restore: {{request: 1, logs: {{{name}: {{{log}}}}}, {more}}}\n"
-    settings = {"mesh.yaml": with_release(START["mesh.yaml"], formats).replace("{url", f"{{{backup}url")}
+    settings = {"mesh.yaml": START["mesh.yaml"].replace("{url", f"{{{backup}url")}
     return resolve_next(deploy(Record(), settings).record, START, settings, {APP: SETTINGS + request})
 
 
@@ -258,9 +255,9 @@ def test_the_plan_names_the_database_that_a_replay_reads():
 LEFT_BEHIND = LOG + ", database: app_athens"
 
 
-def after_a_move(log=LEFT_BEHIND, *, more="", formats=CURRENT_RELEASE):
+def after_a_move(log=LEFT_BEHIND, *, more=""):
     """Return the record after the database has left sparta, and the files that then request its log."""
-    mesh = with_release(START["mesh.yaml"], formats).replace("{url", "{continuous: 7d, url")
+    mesh = START["mesh.yaml"].replace("{url", "{continuous: 7d, url")
     moved = {"mesh.yaml": mesh, **PIN}
     record = deploy(deploy(Record(), {"mesh.yaml": mesh}).record, moved).record
     request = f"restore: {{request: 1, logs: {{database: {{{log}}}}}, {more}}}\n"
@@ -277,9 +274,9 @@ def test_a_former_servers_log_stays_on_its_node():
 
 @pytest.mark.parametrize(
     "request_",
-    [{"log": LOG}, {"log": LOG + ", database: neighbour"}, {"more": "point: 4f2a9c1e"}, {"formats": V0_6}],
+    [{"log": LOG}, {"log": LOG + ", database: neighbour"}, {"more": "point: 4f2a9c1e"}],
 )
-def test_a_former_servers_log_is_refused_for_other_databases_and_older_nodes(request_):
+def test_a_former_servers_log_is_refused_for_other_databases_and_with_a_point(request_):
     record, files = after_a_move(**request_)
     assert resolve_next(record, START, files)[1] == {Code.RESTORE_REFUSED}
 
@@ -298,10 +295,6 @@ def test_a_former_server_must_have_had_that_database_for_this_service_alone(purg
     owners = tuple(PurgedResource("sql", each, f"{each}@athens.database", "app_athens") for each in purged)
     record = replace(record, orphans={}, purged={"postgres_sparta": owners})
     assert resolve_next(record, START, files)[1] == refusals
-
-
-def test_a_replay_needs_its_format():
-    assert replay(formats=V0_5, backup="")[1] - {Code.RESTORE_REFUSED}
 
 
 def test_receipt_needs_the_leader_and_ignores_foreign_names(first):

@@ -7,7 +7,6 @@ import re
 import pytest
 
 from gitmesh.core.data.confirmations import apply_confirmations, not_started_fact
-from gitmesh.core.model.format_versions import V0_2
 from gitmesh.core.model.image_versions import tag_of
 from gitmesh.core.model.plan_steps import Verb
 from gitmesh.core.model.record import Record
@@ -22,7 +21,7 @@ from tests.core.commit_sequence import (
     deploy_next,
     resolve_next,
 )
-from tests.core.resolve.support import APP, base_at
+from tests.core.resolve.support import APP
 from tests.core.resolve.test_upgrades import app
 
 pytestmark = pytest.mark.rule("G8")
@@ -71,12 +70,6 @@ def test_revert_is_refused_if_the_node_could_not_verify_it() -> None:
     moved = not_started(deploy_next(history("1.2"), MESH, app("1.2"), elsewhere), "app@delphi")
     for record in (history("1.2!"), moved):
         assert resolve_next(record, MESH, app("1.1"), elsewhere)[1] == {Code.UPGRADE_UNSAID}
-    assert resolve_next(history("1.2!"), base_at(V0_2), app("1.1"))[1] == {Code.UPGRADE_UNSAID}
-
-
-def test_older_formats_record_no_attempts() -> None:
-    record = deploy_next(deploy_first(base_at(V0_2), app("1.1")), base_at(V0_2), app("1.2"))
-    assert not record.of("app@athens").upgrades
 
 
 def test_plan_of_the_revert_shows_no_migration() -> None:

@@ -9,7 +9,6 @@ from hashlib import sha256
 import pytest
 
 from gitmesh.core.declare.declarations import build_declarations
-from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.image_versions import collation_differs, compare_versions, version_of
 from gitmesh.core.model.mesh import Upgrade
 from gitmesh.core.model.plan_steps import Step, Verb
@@ -19,9 +18,17 @@ from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.node_plan import plan_node
 from gitmesh.core.resolve.resolver import Resolution
 from tests.cases.support import mesh_files
-from tests.core.commit_sequence import MESH, Changes, declared, deploy_first, deploy_next, resolve_next
+from tests.core.commit_sequence import (
+    MESH,
+    Changes,
+    declared,
+    deploy_first,
+    deploy_next,
+    old_record,
+    resolve_next,
+)
 from tests.core.definitions import refusal_text, refusals_of, with_container
-from tests.core.resolve.support import APP, BASE_CASE, base_at, resolved
+from tests.core.resolve.support import APP, BASE_CASE, resolved
 
 STORE = "assignments/sparta/postgres.yaml"
 DATA = "/var/lib/mesh/postgres/data"
@@ -218,13 +225,9 @@ def test_shared_image_is_refused_once() -> None:
     ]
 
 
-def test_versions_are_recorded_only_in_newer_formats() -> None:
-    first = base_at(FIRST_RELEASE)
-    before = deploy_first(first, postgres("17.6"))
-    assert not before.of("postgres@sparta").versions
-    noted = deploy_next(before, MESH, postgres("17.6"))
+def test_versions_that_an_old_record_lacks_are_taken_from_the_modules() -> None:
+    noted = deploy_next(old_record("0.1.0"), MESH, postgres("17.6"))
     assert noted.of("postgres@sparta").versions == {"postgres": "17"}
-    assert planned(noted, first, postgres("17.6")).record == before, "a mesh may go back"
 
 
 def test_plan_shows_versions_and_migration() -> None:
@@ -311,9 +314,9 @@ def test_plan_warns_that_fresh_keeps_old_version_data() -> None:
 )
 def test_plan_reports_changed_data_folder(was: str, now: str, anew: bool) -> None:
     old = postgres("17.6")
-    first = base_at(FIRST_RELEASE)  # later formats refuse this change
-    base = planned(Record(), first, old)
-    head = planned(base.record, first, {path: str(text).replace(was, now) for path, text in old.items()})
+    base = planned(Record(), old)
+    unguarded = old_record("0.1.0")  # the change is refused once the folder is recorded
+    head = planned(unguarded, {path: str(text).replace(was, now) for path, text in old.items()})
     (changed,) = plan_node(build_declarations(base)["sparta"], build_declarations(head)["sparta"])
     assert (Verb.BEGIN_EMPTY in [each.verb for each in changed.steps]) == anew
 

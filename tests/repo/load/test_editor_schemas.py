@@ -60,7 +60,7 @@ def test_template_contains_no_generated_schemas() -> None:
 def test_every_kind_of_file_has_its_schema(mesh: Mesh) -> None:
     assert {
         Path(each.path.removeprefix(f"{FOLDER}/")).parts[0].partition(".")[0] for each in editor_schemas(mesh)
-    } == set(KINDS) - {"ratchet"}
+    } == set(KINDS)
 
 
 READ = re.compile(

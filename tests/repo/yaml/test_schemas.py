@@ -206,7 +206,6 @@ FULL = {
     "reveals": "gitea@athens.admin: age1qqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqq\n",
     "catalogue": f"web: {{from: 'https://example.org/c.git', commit: '{'0' * 40}', sha256: '{'0' * 64}'}}\n",
     "seats": "mesh-search: search-index\n",
-    "ratchet": "{exceptions: 2, env-files: 1, retired: 0}\n",
 }
 
 

@@ -5,4 +5,4 @@ asks:
   upstream: {type: string, pattern: '[a-z0-9.-]+:[0-9]+'}
   name:     {type: string, format: hostname, from: operator}
 fields:
-  url: {type: string, format: uri, derived: 'https://{name}'}
+  url: {type: string, format: uri, derived: 'http://{name}'}

@@ -1,4 +1,3 @@
-# the node is still enrolled, but mesh.yaml no longer has `gitmesh: '0.3.0'`
 address: 10.7.0.11
 keys:
   sign: ed25519:BBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBA=

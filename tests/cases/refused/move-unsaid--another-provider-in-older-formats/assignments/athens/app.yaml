@@ -1,2 +1,0 @@
-values: {web.name: app.example.org}
-pins: {database: postgres@delphi}
