@@ -1,4 +1,4 @@
-"""Find the references in a module, and check that each is allowed (A3, A4, A5, A9, A11, A16)."""
+"""Find the references in a module, and check that each is allowed (A3, A4, A5, A9, A11)."""
 
 from __future__ import annotations
 
