@@ -219,7 +219,7 @@ def test_purge_is_refused_if_a_computed_file_name_would_have_no_placeholder(tmp_
     ],
     ids=["by identity", "by served name"],
 )
-@pytest.mark.system(except_for=["by served name-*"])
+@pytest.mark.system(except_for=["*-by served name"])
 def test_program_in_the_image_purges_an_unknown_consumer_with_a_caveat(
     tmp_path, lacks_inputs, read_name, removed, left
 ):
