@@ -132,7 +132,7 @@ def test_override_whose_update_is_not_deployed_yet_is_not_blamed():
 
 def test_copy_that_an_old_mesh_received_without_maintained_series_gets_them():
     main = module_path("postgres")
-    copy = stamped(files_of(release_files("0.7.0"), main), "0.7.0")
+    copy = stamped(files_of(release_files(), main))
     copy[main] = re.sub(rb"(?m)^    maintained: .*\n", b"", copy[main])
     assert b"versions:" in copy[main] and b"maintained:" not in copy[main]
     merged = merge_definition(copy, main)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft_module
@@ -21,7 +20,6 @@ from gitmesh.composefile.read.schema import service_keys
 from gitmesh.images.registry import RemoteImage
 from tests.composefile.drafts import (
     DIGEST,
-    AnyImageRegistry,
     draft_compose,
     ledger_messages,
     refusals_for,
@@ -343,31 +341,22 @@ volumes: {nas: {driver_opts: {type: nfs, device: ":/x"}}}
 
 
 OWNERS = [
-    ("image: a/b:1", "0:0"),
-    ("image: a/b:1, user: '1001'", "1001:1001"),
-    ("image: a/b:1, user: '1001:0'", "1001:0"),
+    ("image: a/b:1", None),
+    ("image: a/b:1, user: '1001'", None),
+    ("image: a/b:1, user: '1001:0'", None),
     ("image: a/b:1, environment: {PUID: 911, PGID: 912}", "911:912"),
-    ("image: grafana/grafana:12", "472:472"),
-    ("image: a/as-node:1", "1000:1000"),
-    ("image: a/as-1005:1", "1005:1005"),
+    ("image: grafana/grafana:12", None),
+    ("image: a/as-node:1", None),
+    ("image: a/as-1005:1", None),
     ("image: a/as-forge:1", None),
 ]
 
 
 @pytest.mark.parametrize(("part", "owner"), OWNERS, ids=lambda each: str(each)[7:])
-def test_writer_owns_the_directory(folder: Path, part: str, owner: str | None) -> None:
+def test_owner_is_written_only_if_a_node_cannot_find_it(folder: Path, part: str, owner: str | None) -> None:
     done = draft_compose(folder, f"services: {{web: {{{part}, volumes: ['data:/data']}}}}\n")
-    assert done.module["requires"]["data"].get("owner") == (owner if "PUID" in part else None)
-    assert "web.user" not in ledger_messages(done, Disposition.ASKS)
-    # Nodes of the first release do not inspect images.
-    done = draft_module(
-        load([folder / "compose.yaml"]),
-        "app",
-        replace(template_mesh().mesh, gitmesh=None),
-        images=AnyImageRegistry(),
-    )
     assert done.module["requires"]["data"].get("owner") == owner
-    assert ("mesh.yaml" in ledger_messages(done, Disposition.ASKS).get("web.user", "")) is (owner is None)
+    assert "web.user" not in ledger_messages(done, Disposition.ASKS)
 
 
 def test_a_user_with_a_name_reads_its_secrets(folder: Path) -> None:

@@ -48,7 +48,7 @@ FOLLOW_PREPARED_PULL = f"if rm /{PULL_GATE} 2>/dev/null; then {_JOIN_PULL}; else
 _GATE_SECONDS = 4
 """How long a pull waits for a push, which a hardware key can delay, and then for its hook."""
 _FOLLOW_SWITCHES = f"tail -n +1 -F -s 0.02 --pid=$! /{SWITCHED} 2>/dev/null; wait"
-"""Prints the assignments that switch until the background job ends. Older nodes never write the file."""
+"""Prints the assignments that switch until the background job ends."""
 
 
 def _await_hook_script(repo: str, seconds: int) -> str:
@@ -59,7 +59,7 @@ def _await_hook_script(repo: str, seconds: int) -> str:
 def pull_after_push(route: Route, repo: str, pushed: Event) -> None:
     """Start a pull that waits until `pushed`, and then for the hook of the bare `repo`.
 
-    Errors are left to the `Waker`. An older node does not wait, and finds nothing new.
+    Errors are left to the `Waker`.
     """
     start = f"{_REQUEST_REPORT}; systemctl reset-failed {SERVICE}; systemctl start --no-block {SERVICE}"
     hold = f"timeout {_GATE_SECONDS} cat; {_await_hook_script(repo, _GATE_SECONDS)}"

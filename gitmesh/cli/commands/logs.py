@@ -109,11 +109,10 @@ def logs(
             given = (
                 *_valued(container=container or None, since=since or None),
                 "--follow" * follow,
-                *_valued(tail=tail, until=until, grep=grep),
+                *_valued(tail=tail, format=form, until=until, grep=grep),
                 "--requests" * requests,
                 "--probes" * probes,
                 *(f"--status={each}" for each in statuses),
-                f"--format={form}",
             )
             options = list(filter(None, given))
             if others:

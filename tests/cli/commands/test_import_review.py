@@ -14,6 +14,7 @@ from tests.cli.commands import test_adopt_imported
 from tests.cli.commands.test_adopt_draft import container
 from tests.cli.commands.test_adopt_imported import adopt_containers, import_services
 from tests.cli.mesh_setup import gitmesh
+from tests.template import bundled_module
 from tests.world import git
 
 pytestmark = pytest.mark.integration
@@ -323,3 +324,29 @@ def test_unquoted_tmpfs_options_are_left_out(mesh):
     done = import_services(mesh, "web: {image: a/b:1, tmpfs: [/tmp:size=64m,exec]}")
     assert done.exit_code == 1 and "quote each entry" in done.output
     assert gitmesh("check", "--repo", mesh).exit_code == 0
+
+
+def test_repeated_import_refuses_a_hosted_server_that_nobody_chose(mesh):
+    (mesh / "assignments/sparta/postgres.yaml").unlink()
+    for path, blob in bundled_module("postgres-external").items():
+        (mesh / path).parent.mkdir(parents=True, exist_ok=True)
+        (mesh / path).write_bytes(blob)
+    hosted = "values: {host: db.example.org, login: admin}\n"
+    (mesh / "assignments/sparta/postgres-external.yaml").write_text(hosted)
+    module, assignment = mesh / "modules/wiki/module.yaml", mesh / "assignments/athens/wiki.yaml"
+    import_services(mesh, "web: {image: a/b:1, ports: ['80:80']}")
+    import_services(mesh, APP, SERVER)
+    before, command = (
+        module.read_bytes(),
+        ("import", "compose", mesh.parent / "wiki", "--yes", "--repo", mesh),
+    )
+    for options in ((), ("--node", "athens")):
+        refused = gitmesh(*command, *options)
+        assert refused.exit_code == 3 and "database: postgres-external@sparta" in refused.output, (
+            refused.output
+        )
+    assert module.read_bytes() == before
+
+    assignment.write_bytes(put(assignment.read_bytes(), ["pins", "database"], "postgres-external@sparta"))
+    done = gitmesh(*command, "--node", "athens")
+    assert b"postgres-database" in module.read_bytes(), done.output

@@ -5,19 +5,14 @@ import string
 from base64 import b64encode
 
 import pytest
-from msgspec.structs import replace
 
 from gitmesh.composefile.common.ledger import Disposition
-from gitmesh.composefile.draft import draft_module
-from gitmesh.composefile.read.load import load
 from gitmesh.composefile.reconcile.merge_edits import initial_files, reimport_files
 from gitmesh.credentials.words import random_words
 from tests.composefile.drafts import (
-    AnyImageRegistry,
     draft_compose,
     ledger_messages,
     refusals_for,
-    template_mesh,
 )
 
 NAMED = {"web.name": "a.example.net"}
@@ -69,18 +64,11 @@ def test_cyclic_and_interleaved_job_dependencies_are_left_out(app):
 
 
 @pytest.mark.parametrize(("user", "now"), [("${UID}:${GID}", "1000:1000"), ("${UID}:50", "1000:50")])
-def test_unset_user_gets_a_default(app, folder, user, now):
+def test_unset_user_gets_a_default(app, user, now):
     done = app(f"user: '{user}', volumes: ['data:/data']")
     assert done.module["containers"]["web"]["user"] == now
     assert now in ledger_messages(done, Disposition.TAKEN)["web.user"]
-    older = draft_module(
-        load([folder / "compose.yaml"]),
-        "app",
-        replace(template_mesh().mesh, gitmesh=None),
-        images=AnyImageRegistry(),
-    )
-    assert older.module["requires"]["data"]["owner"] == now
-    assert {*ledger_messages(done, Disposition.ASKS), *ledger_messages(older, Disposition.ASKS)} == {"web"}
+    assert {*ledger_messages(done, Disposition.ASKS)} == {"web"}
 
 
 @pytest.mark.parametrize(
