@@ -18,7 +18,7 @@ from gitmesh.host.backup.directories import SourceDirectory, UnmarkedFiles
 from gitmesh.host.backup.points import expire_points, fetch_point, list_points, open_point, retained_points
 from gitmesh.host.backup.restic import BackupCause, Repository, Saved
 from gitmesh.host.node.data_lock import is_being_dumped
-from tests.host.backup.test_points import fails, repository, take  # noqa: F401 - a fixture
+from tests.host.backup.test_points import fails, interrupt, repository, take  # noqa: F401 - a fixture
 
 MEDIA: dict[str, Any] = {"extended": True, "live": {"data": ("files/media", "missing")}}
 
@@ -173,8 +173,8 @@ def test_a_retry_rereads_nothing_and_falls_back(
     for each in data.rglob("*"):
         os.utime(each, (DAY, DAY))
     scans: list[int] = []
-    with fails(BackupCause.TIMEOUT):
-        take(store, data, max_pause=0, on_scan=scans.append)
+    with fails(BackupCause.INTERRUPTED):
+        take(store, data, max_pause=0, on_scan=scans.append, on_overrun=interrupt)
     point = take(store, data, max_pause=0, previous=scans[-1])
     assert [each.unmodified for each in snapshots[:-1]] == [0, 2, 2]
     assert point.fallback and list_points(store, 1) == [point]

@@ -66,6 +66,10 @@ def created(storage: BackupStorage) -> Repository:
     return made
 
 
+def interrupt() -> None:
+    raise BackupError("killed", BackupCause.INTERRUPTED)
+
+
 def take(repository: Repository, data: Path, **changes: Any) -> Point:
     request = PointRequest(
         manifest=Manifest(assignment="app@athens", commit="c", directories={"data": str(data)}),
@@ -155,8 +159,8 @@ def test_writes_through_a_memory_mapping_are_saved(
 
 @slow
 def test_expiry_removes_old_points_and_abandoned_attempts(repository: Repository, data: Path) -> None:
-    with fails(BackupCause.TIMEOUT):
-        take(repository, data, max_pause=0)
+    with fails(BackupCause.INTERRUPTED):
+        take(repository, data, max_pause=0, on_overrun=interrupt)
     old, new = take(repository, data), take(repository, data)
     expire_points(repository, 1, {old})
     assert {each["short_id"] for each in repository.snapshots()} == {new.id, new.files}
