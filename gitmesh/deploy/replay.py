@@ -22,6 +22,7 @@ from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import CANNOT_RUN
 from gitmesh.deploy.confirmed_facts import revertible_upgrades
 from gitmesh.deploy.resolve_commit import resolve_commit
+from gitmesh.repo.conversions.records import as_once_deployed
 from gitmesh.repo.git.history import first_parents
 from gitmesh.repo.git.log import commits, main_line
 from gitmesh.repo.git.tree import open_tree
@@ -122,7 +123,9 @@ def _replay_commits(cache: Path, record: Record, history: Sequence[str]) -> tupl
             resolution = resolve_commit(mesh, before, tree.files, is_refused=False, is_past=True)
             if resolution.refusals:
                 continue
-            record = before if each == history[-1] else _assume_transfers_done(resolution.record)
+            record = (
+                before if each == history[-1] else _assume_transfers_done(as_once_deployed(resolution.record))
+            )
             resolved.append(each)
             break
     return replace(

@@ -23,7 +23,7 @@ from gitmesh.app.nodes.own_wheel import build_wheel
 from gitmesh.app.roles.start_steps import hook_steps
 from gitmesh.assets import asset
 from gitmesh.build_info import LOCK_FILE
-from gitmesh.core.model.format_versions import FORMAT_RELEASES
+from gitmesh.core.model.format_versions import FORMAT
 from tests.forge.gitea_server import wait_for
 from tests.lab.debian import offer_wheels, replace_root_login
 from tests.lab.lab import Lab
@@ -150,7 +150,7 @@ def test_interrupted_copy_keeps_the_git_hooks(scene: Scene) -> None:
 def test_one_command_upgrades_the_mesh(scene: Scene) -> None:
     scene.lab[SERVER].shell(f"echo '# outdated' >> {HOOK}")
     result = scene.upgrade("--yes", 0)
-    assert (result["result"], result["formats"]) == ("upgraded", FORMAT_RELEASES[-1])
+    assert (result["result"], result["formats"]) == ("upgraded", FORMAT)
     assert scene.versions() == {__version__}
     scene.lab[SECOND].shell("skopeo --version")
     assert scene.lab[SERVER].shell(f"cat {HOOK}") == (asset("hooks") / "post-receive").read_text()

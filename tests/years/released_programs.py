@@ -1,4 +1,4 @@
-"""Run the programs of earlier releases, taken from this repository's history."""
+"""Run the program of the previous release, taken from this repository's history."""
 
 from __future__ import annotations
 
@@ -13,9 +13,6 @@ from tests.real import PROJECT, require
 from tests.wheel import uv
 
 REVISIONS = {
-    "0.4.0": "987efe15",
-    "0.5.0": "c2e109a3",
-    "0.6.0": "e22999d1",
     "0.7.0": "e445845a2",
 }
 PREVIOUS = list(REVISIONS)[-1]

@@ -12,7 +12,6 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.vendored import catalogue_of
 from gitmesh.core.resolve.grants import HOST_JOB, host_jobs, lacking_host_job_grant
 from gitmesh.repo.conversions.booleans import lower_booleans, lowered_entries
-from gitmesh.repo.conversions.old_meshes import RETIRED_FILES
 from gitmesh.repo.load.override import OVERRIDE
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import add, put
@@ -22,7 +21,6 @@ def upgrade_changes(main: Checkout) -> dict[str, bytes | None]:
     """Return the edits that select this release, and record what is already deployed. Raises CommandError."""
     lowered = convert_files(main)
     changes: dict[str, bytes | None] = {**lowered, **_host_job_grants(main, lowered)}
-    changes |= dict.fromkeys(RETIRED_FILES)
     if main.mesh.gitmesh != __version__:
         with edit_errors("mesh.yaml"):
             changes["mesh.yaml"] = put(main.files["mesh.yaml"], ["gitmesh"], __version__)

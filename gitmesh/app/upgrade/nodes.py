@@ -28,6 +28,7 @@ from gitmesh.host.node.home import SERVICE
 _SETTLE_SECONDS = 240
 """Longer than the grace periods after which a node reports a broken service or tunnel as failed."""
 _POLL_SECONDS = 5
+_UNRELATED = {*BACKUP_REASONS, Reason.AWAITS_ROLLOUT}
 _MANUAL_GUIDE = "`gitmesh help upgrade-guide upgrade-manually`"
 
 
@@ -173,6 +174,4 @@ def _new_problems(before: NodeHealth, after: NodeHealth) -> list[Condition]:
     """Return the conditions that the upgrade may have caused. It may be the fix for the earlier ones."""
     known = {each.key for each in before.conditions}
     new = [each for each in after.conditions if each.key not in known]
-    return [
-        each for each in new if each.severity is not Severity.PAUSED and each.reason not in BACKUP_REASONS
-    ]
+    return [each for each in new if each.severity is not Severity.PAUSED and each.reason not in _UNRELATED]

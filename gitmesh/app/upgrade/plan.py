@@ -23,6 +23,7 @@ from gitmesh.app.status.query import status_errors
 from gitmesh.app.upgrade.nodes import InspectedNode, NodeHealth, Readiness, fetch_health, inspect_node
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.ids import module_of, node_of
@@ -140,7 +141,9 @@ def release_changes(main: Checkout) -> tuple[dict[str, bytes | None], tuple[Refu
     # The second stage finds what would block every deployment after the upgrade's own.
     refusals = check_stages(main, lambda each: each.preview(changes), lambda each: each)
     if not refusals:
-        return changes | pinned_version_changes(main.folder, main.commit or "HEAD"), ()
+        commit = main.commit or "HEAD"
+        retired = git_output(main.folder, "ls-tree", "--name-only", commit, "--", *RETIRED_FILES).split()
+        return changes | dict.fromkeys(retired) | pinned_version_changes(main.folder, commit), ()
     if check_checkout(main).refusals:
         raise RefusedError(f"main does not resolve with gitmesh {__version__}", "gitmesh check")
     return {}, refusals

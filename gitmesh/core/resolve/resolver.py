@@ -12,7 +12,6 @@ from msgspec import Struct, field
 from gitmesh.core.data.orphans import (
     ReclaimedOrphan,
 )
-from gitmesh.core.model.format_versions import FORMAT
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Refusal, relocate_refusal, sort_refusals
@@ -49,8 +48,6 @@ class Resolution(Struct, frozen=True):
     ports: Mapping[tuple[str, str], int] = field(default_factory=dict)
     taken_up: Mapping[str, ReclaimedOrphan] = field(default_factory=dict)
     """The orphans that assignments reclaim, by orphan ID (G8)."""
-    formats: str = FORMAT
-    """The release whose formats the deploy uses."""
     complete: bool = True
     """Whether every stage produced all its values, so that any refusals come from checks."""
     warnings: tuple[Refusal, ...] = ()
