@@ -115,7 +115,7 @@ class NodeStatus(Struct, frozen=True):
     serving: Collection[str] | None = None
     """The assignments with healthy containers behind their ports, or None if the report does not tell."""
     confirmed: Confirmations | None = None
-    """What the node confirms about the deployed revisions, or None if its report has no confirmations."""
+    """What the node confirms about the deployed revisions, or None if it or the deployment is old."""
     outdated: Collection[str] = ()
     """The copies on which it reported with an earlier revision or earlier secrets."""
     lists_copies: bool = True

@@ -29,6 +29,7 @@ from gitmesh.core.model.frozen_text import NODE_LEFT, has_verification_code
 from gitmesh.core.model.heartbeat import is_staggered
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.replicas import all_copies
+from gitmesh.repo.conversions.releases import is_old_format
 from gitmesh.text.wording import join_with_and, short_time
 from gitmesh.trust.applied import is_applied
 from gitmesh.trust.documents import NodeState, Report, Slice
@@ -198,6 +199,8 @@ def _reported_status(
         alarm=alarm and f"the node {alarm}",
         unchanged=(staggered or is_recent_enough) and same and report.deploy_seq < head.deploy.seq,
     )
+    if is_old_format(head.deploy.formats):  # the vault confirms no secrets, so no revision is confirmed
+        node = replace(node, confirmed=None)
     if runs_another and node.confirmed:
         node = _with_current_revisions(node, published, may_count=is_recent_enough or bool(node.paused))
     if not (node.paused or node.silent):
