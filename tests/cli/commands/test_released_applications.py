@@ -45,6 +45,7 @@ def world(tmp_path):
     """A mesh that has deployed these modules of 0.4.0, and a registry with the new images."""
     made, released = unpack("0.4.0", tmp_path / "released", BACKUPS), release_files("0.4.0")
     with serving(tmp_path) as registry:
+        made.round()  # the controller waits until each node reports this release
         made.edit("mesh.yaml", ["gitmesh"], __version__)
         mirror = {"mirror": registry.address}
         made.edit("mesh.yaml", ["registries"], {"docker.io": mirror, "ghcr.io": mirror})
