@@ -26,11 +26,11 @@ from gitmesh.core.model.rotation import (
     provider_versions,
     reader_version,
 )
+from gitmesh.trust import parts
 from gitmesh.trust.documents import SealedHeader, SecretKind, SecretRole, Slice, sealed_name
 from gitmesh.trust.envelope import DocumentKind, open_envelope
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import SigningKey, raw_sealing_key
-from gitmesh.trust.parts import MANY_ENTRIES
 from gitmesh.trust.seal import seal
 from gitmesh.trust.vault_index import (
     INDEX,
@@ -291,11 +291,11 @@ class Sealer(Struct, frozen=True):
         """Return the node's last signed index if its entries are unchanged, otherwise sign the next one."""
         kept = self.state.indexes.get(node)
         seq = kept.seq if kept is not None and kept.epoch == self.approved_secrets.vault.epoch else 0
-        split = sum(node_of(each) != node for each in secrets) > MANY_ENTRIES
+        split = sum(node_of(each) != node for each in secrets) > parts.MANY_ENTRIES
         if last.index is not None and last.index.seq >= seq:
             is_same = (last.index.secrets, last.index.rejected) == (secrets, rejected)
-            if is_same and bool(parts := index_parts(last.files)) == split:
-                return {**parts, INDEX: last.files[INDEX]}
+            if is_same and bool(last_parts := index_parts(last.files)) == split:
+                return {**last_parts, INDEX: last.files[INDEX]}
             seq = last.index.seq
         index = VaultIndex(
             mesh=self.approved_secrets.mesh,
