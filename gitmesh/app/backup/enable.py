@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 
 from msgspec import Struct
@@ -16,7 +16,6 @@ from gitmesh.app.errors import CommandError, DeclinedError, RefusedError
 from gitmesh.app.keys.hand import hand_secret
 from gitmesh.app.log import warn
 from gitmesh.app.publish.base import prepare_clone
-from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.publish.publisher import MeshChange, publish
 from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.waiting.await_deployment import await_deployment, describe_wait
@@ -38,9 +37,7 @@ from gitmesh.host.backup.restic import storage_host
 from gitmesh.repo.yaml.edit import drop, put_in_block
 from gitmesh.text.safe import safe
 from gitmesh.text.wording import join_with_and
-from gitmesh.trust.sops_rules import RULES
 
-_STORAGE_KEYS = ("url", "host-key", "s3-region", "s3-lookup")
 OFFERED_WINDOW = "7d"
 _NEW_CREDENTIAL_SECONDS = 180
 """How long a failure from before this command may persist: the vault and the node must both pull."""
@@ -62,7 +59,7 @@ class EnableRequest(Struct, frozen=True, kw_only=True):
 def commit_settings(request: EnableRequest, ask: AskSecret | None) -> list[str]:
     """Commit changed settings and push them, or open a pull request. Return the remaining commands."""
     clone = OperatorClone(request.folder)
-    base = prepare_clone(clone, partial(_configures_backups, request), pull_request=True)
+    base = prepare_clone(clone, pull_request=True)
     if has_uncommitted(request.folder, "mesh.yaml"):
         raise CommandError("mesh.yaml has uncommitted changes\ncommit or discard them first")
     checkout = open_mesh(request.folder, base.commit)
@@ -71,17 +68,6 @@ def commit_settings(request: EnableRequest, ask: AskSecret | None) -> list[str]:
         return []
     warn(proposal.describe())
     return [f"{switch_to_main_command(request.folder)}  # once the pull request is merged"]
-
-
-def _configures_backups(request: EnableRequest, change: CommittedChange) -> bool:
-    """Return whether the change has only a credential with its storage, or the requested settings."""
-    credential = f"handed/{CREDENTIAL}.yaml"
-    if change.paths - {credential, RULES, "mesh.yaml"}:
-        return False
-    if "mesh.yaml" not in change.paths:
-        return credential in change.paths
-    keys = [*request.settings, "continuous", *(_STORAGE_KEYS if credential in change.paths else ())]
-    return change.edits_only("mesh.yaml", [f"backup.{key}" for key in keys])
 
 
 def _changed_files(

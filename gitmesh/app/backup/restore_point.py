@@ -33,9 +33,7 @@ from gitmesh.app.edits.restore_request import (
 from gitmesh.app.edits.save_edits import Changes
 from gitmesh.app.errors import RefusedError, UsageError
 from gitmesh.app.keys.forced_rotations import manual_steps, request_rotations
-from gitmesh.app.names import matching_ids
 from gitmesh.app.publish.base import prepare_clone
-from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.publish.publisher import MeshChange, publish, require_separable
 from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.status.mesh_status import collect_status
@@ -50,7 +48,6 @@ from gitmesh.core.data.orphans import is_trusted
 from gitmesh.core.data.receipts import pending_restore
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.codec import encode
-from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.mesh import Assignment
@@ -141,7 +138,7 @@ def request_restore(
     if clone.branch() != "main":
         raise not_on_main_error(folder, "a restore must start from main")
     status = collect_status(folder, credentials)
-    base = prepare_clone(clone, lambda change: _requests_restore(change, name))
+    base = prepare_clone(clone)
     main = open_mesh(folder, base.commit)
     require_upgraded(main)
     saved = find_restore_subject(main, status, name)
@@ -188,21 +185,9 @@ def request_restore(
             restore = replace(restore, notes=[*restore.notes, *manual_steps(exposure)])
     else:
         restore = replace(restore, images=_requested_resets(checkout, id_))
-    if changes or base.unfinished.paths:
+    if changes:
         confirm(restore)
     return restore, publish(base, MeshChange(title, changes))
-
-
-def _requests_restore(change: CommittedChange, name: str) -> bool:
-    """Return whether the change has only a restore of `name`, and the images and rotations for it."""
-    for id_, assignment in change.after.mesh.assignments.items():
-        earlier = change.before.mesh.assignments.get(id_)
-        is_named = name == identity_of(assignment, None) or matching_ids(name, [id_])
-        if is_named and assignment.restore and assignment.restore != (earlier and earlier.restore):
-            module = change.after.mesh.modules.get(assignment.module)
-            others = change.paths - {assignment.at.file, module and module.at.file}
-            return all(path.startswith("rotations.") or change.edits_only(path, ["allow"]) for path in others)
-    return False
 
 
 def _requested_resets(checkout: Checkout, id_: str) -> list[ImageReset]:

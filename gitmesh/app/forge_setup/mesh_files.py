@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from gitmesh.app.ci_files.generate import CiFiles, pins_version
+from gitmesh.app.ci_files.generate import CiFiles
 from gitmesh.app.edits.save_edits import edit_errors
 from gitmesh.app.forge_setup.ssh_access import find_host_keys
-from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import committed_bytes
 from gitmesh.app.workspace.operator_clone import OperatorClone
@@ -20,7 +19,7 @@ from gitmesh.repo.yaml.edit import put, put_in_block
 
 COMMIT_TITLE = "Set up the forge"
 _CONTROLLER = "modules/gitmesh-controller/module.yaml"
-_TIMERS = _QUICK_TIMER, _SLOW_TIMER = b"at: every 30s", b"at: every 1m"
+_QUICK_TIMER, _SLOW_TIMER = b"at: every 30s", b"at: every 1m"
 """The controller's schedules. The slow one suffices if its node's polls notice a merge sooner."""
 
 
@@ -46,19 +45,6 @@ def setup_changes(
     return {
         path: content for path, content in wanted.items() if committed_bytes(folder, "HEAD", path) != content
     }
-
-
-def sets_up_forge(change: CommittedChange, ci: CiFiles) -> bool:
-    """Return whether the change has only what `setup_changes` returns, in this or an earlier release."""
-    generated = [{**ci.files, **dict(_polling_controller(change.before, each))} for each in _TIMERS]
-
-    def is_own(path: str) -> bool:
-        if path == "mesh.yaml":
-            return change.edits_only(path, ("origin", "mailbox", "forge"))
-        content = committed_bytes(change.clone.folder, change.commit, path)
-        return pins_version(path) or any(path in each and content == each[path] for each in generated)
-
-    return bool(change.paths) and all(map(is_own, change.paths))
 
 
 def cancel_hint(clone: OperatorClone) -> str:

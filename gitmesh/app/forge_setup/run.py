@@ -12,13 +12,7 @@ from msgspec import Struct, field
 
 from gitmesh.app.ci_files.generate import CiFiles, ci_files
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
-from gitmesh.app.forge_setup.mesh_files import (
-    COMMIT_TITLE,
-    cancel_hint,
-    sets_up_forge,
-    setup_changes,
-    yields_to_ci,
-)
+from gitmesh.app.forge_setup.mesh_files import COMMIT_TITLE, cancel_hint, setup_changes, yields_to_ci
 from gitmesh.app.forge_setup.node_progress import PREVIOUS_MAILBOX, NodeProgress, fetch_progress, first_steps
 from gitmesh.app.forge_setup.preview_requests import (
     find_preview_obstacle,
@@ -154,14 +148,13 @@ class _Setup(Struct):
             is_same_repository(source, each) for each in (self.origin.url, _url(self.origin))
         )
         old = None if is_home else source
-        base = self._update_clone(source, ci)
+        base = self._update_clone(source)
         before, controller = self._check_mesh(old)
         moved_to = self._check_repositories(base, before, old, ci)
 
         origin, mailbox = _url(self.origin), _url(self.mailbox)
         changes = {} if moved_to else setup_changes(before, self.origin, origin, mailbox, ci)
         after = before.with_files({path: changes[path] for path in changes.keys() & before.files.keys()})
-        change = MeshChange(COMMIT_TITLE, changes)
         self._apply(plan_access(self.origin, self.mailbox))
         if "mesh.yaml" in changes and not self.options.dry_run:
             check_deploy_keys(self.origin)
@@ -169,13 +162,13 @@ class _Setup(Struct):
             if source and before.mesh.mailbox != mailbox and not self.options.dry_run:
                 is_shared = before.mesh.mailbox in ("", before.mesh.origin)
                 self.clone.git("config", PREVIOUS_MAILBOX, source if is_shared else before.mesh.mailbox)
-            commit = partial(self._publish if source else commit_without_push, base, change)
+            commit = partial(
+                self._publish if source else commit_without_push, base, MeshChange(COMMIT_TITLE, changes)
+            )
             self._step("files", f"commit {', '.join(sorted(changes))}", commit)
-        elif source and not self.options.dry_run:
-            self._publish(base, change)  # an earlier release may have left the commit unpushed
         if source is None:
             self._step("history", "push main", partial(self._push_first, origin))
-        elif "main" in self.result.waiting and "mesh.yaml" in {*changes, *base.unfinished.paths}:
+        elif "main" in self.result.waiting and "mesh.yaml" in changes:
             return
 
         if moved_to or self.options.dry_run:
@@ -209,7 +202,7 @@ class _Setup(Struct):
         if proposal := publish(base, change):
             self.result.waiting["main"] = f"a merge; {proposal.describe()}"
 
-    def _update_clone(self, source: str | None, ci: CiFiles) -> Base:
+    def _update_clone(self, source: str | None) -> Base:
         folder = self.clone.folder
         if git_output(folder, "rev-parse", "--verify", "HEAD:mesh.yaml") is None:
             commit = "git init --object-format=sha1 -b main && git add -A && git commit -m 'Create the mesh'"
@@ -218,7 +211,7 @@ class _Setup(Struct):
             raise not_on_main_error(folder)
         if has_uncommitted(folder, "trust", "nodes"):
             raise CommandError("trust/ or nodes/ has uncommitted changes\ncommit or stash them", "git status")
-        return update_main(self.clone, partial(sets_up_forge, ci=ci)) if source else Base.at_head(self.clone)
+        return update_main(self.clone) if source else Base.at_head(self.clone)
 
     def _check_mesh(self, old: str | None) -> tuple[Checkout, str]:
         """Return the committed mesh and its controller's node (or ""). Raise if the mesh cannot be set up."""

@@ -30,7 +30,8 @@ from gitmesh.text.safe import safe
 class Base(Struct, frozen=True):
     """The `branch` and `commit` from which a command drafts its change.
 
-    `start` differs from `commit` if an earlier run of the command left unpushed commits, which follow it.
+    `start` differs from `commit` if main has unpushed commits of an earlier run, which follow it. That
+    happens when the operator merges a branch on which `add` has committed.
     """
 
     clone: OperatorClone
@@ -46,7 +47,7 @@ class Base(Struct, frozen=True):
 
     @property
     def unfinished(self) -> CommittedChange:
-        """The change that an earlier run committed but did not push. It is usually empty."""
+        """The change that an earlier run committed, and nobody has pushed. It is usually empty."""
         return CommittedChange(self.clone, self.start, self.commit)
 
     @property
@@ -110,16 +111,16 @@ def _fetch_with_advice(clone: OperatorClone) -> None:
         raise CommandError(f"{error.message}\n{moved}", error.command) from None
 
 
-def update_main(clone: OperatorClone, is_own: Recogniser | None = None) -> Base:
-    """Bring main up to date. Raise CommandError for unpushed commits that `is_own` does not recognise."""
+def update_main(clone: OperatorClone) -> Base:
+    """Bring main up to date. Raise CommandError if it has unpushed commits."""
     if clone.branch() != "main":
         raise not_on_main_error(clone.folder)
     clone.fetch()
     require_current_history(clone.folder)
-    return _follow_main(clone, is_own)
+    return _follow_main(clone)
 
 
-def _follow_main(clone: OperatorClone, is_own: Recogniser | None) -> Base:
+def _follow_main(clone: OperatorClone, is_own: Recogniser | None = None) -> Base:
     unpushed = clone.unpushed()
     head, main = clone.head(), clone.git("rev-parse", "origin/main")
     if not unpushed:

@@ -1,10 +1,10 @@
-"""Work out the content of a recovery's two commits, to keep the operator's other edits out of them."""
+"""Work out the content of a recovery's first commit, to keep the operator's other edits out of it."""
 
 from __future__ import annotations
 
 from gitmesh.app.ci_files.generate import pins_version
 from gitmesh.app.edits.converted_files import upgrade_changes
-from gitmesh.app.edits.lost_data import clear_confirmations, restore_services
+from gitmesh.app.edits.lost_data import clear_confirmations
 from gitmesh.app.edits.lost_moves import call_off
 from gitmesh.app.edits.save_edits import Changes, changes_between
 from gitmesh.app.keys.node_token import NodeFile
@@ -68,9 +68,3 @@ def replaces_keys(change: CommittedChange, plan: RecoveryPlan) -> bool:
     edits = changes_between(before, after)
     paths = {path for path in change.paths if not (plan.upgrades and pins_version(path))}
     return edits.keys() == paths and edits == key_changes(before, after, plan)
-
-
-def requests_data(change: CommittedChange, plan: RecoveryPlan) -> bool:
-    """Return whether the change is the second commit of the recovery, and has nothing else."""
-    expected = restore_services(change.before, plan.services)
-    return bool(expected) and expected == {path: change.after.files.get(path) for path in change.paths}

@@ -24,13 +24,7 @@ from gitmesh.app.nodes.remote_enrol import enrol_on
 from gitmesh.app.publish.base import Base, update_main
 from gitmesh.app.publish.publisher import MeshChange, publish
 from gitmesh.app.publish.pull_requests import ensure_pull_request, proposed_changes
-from gitmesh.app.recover.commits import (
-    key_changes,
-    replaces_keys,
-    requests_data,
-    revoked_file,
-    with_roles_moved,
-)
+from gitmesh.app.recover.commits import key_changes, replaces_keys, revoked_file, with_roles_moved
 from gitmesh.app.recover.journal import JOURNAL, SAVED_BUNDLE, RecoveryPlan
 from gitmesh.app.recover.plan import RecoverOptions
 from gitmesh.app.recover.validation import require_valid_result, without_refused
@@ -209,7 +203,7 @@ class MeshRecovery(Struct, frozen=True):
 
     def _push_keys(self) -> None:
         plan, clone = self.plan, OperatorClone(self.folder)
-        base = update_main(clone, partial(replaces_keys, plan=plan))
+        base = update_main(clone)
         committed, written = open_mesh(self.folder, base.commit), self._open()
         if not self._has_new_keys(written):  # they left the clone with their pull request
             raise self._missing_keys_error(clone)
@@ -281,7 +275,7 @@ class MeshRecovery(Struct, frozen=True):
 
     def _request_data(self) -> None:
         self._announce("Request the restore of the applications.")
-        base = update_main(OperatorClone(self.folder), partial(requests_data, plan=self.plan))
+        base = update_main(OperatorClone(self.folder))
         checkout = open_mesh(self.folder, base.commit)
         # Main may have changed since the plan was made.
         self.plan.services = without_refused(checkout, self.plan.services)

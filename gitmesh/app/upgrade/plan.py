@@ -10,13 +10,12 @@ from msgspec import Struct
 from gitmesh import __version__
 from gitmesh.app.checks.check import check_checkout
 from gitmesh.app.checks.stages import check_stages
-from gitmesh.app.ci_files.generate import pinned_version_changes, pins_version
+from gitmesh.app.ci_files.generate import pinned_version_changes
 from gitmesh.app.edits.converted_files import upgrade_changes
 from gitmesh.app.errors import RefusedError, UsageError
 from gitmesh.app.log import warn
 from gitmesh.app.names import matching_ids
-from gitmesh.app.publish.base import Base, update_main
-from gitmesh.app.publish.committed_change import CommittedChange
+from gitmesh.app.publish.base import update_main
 from gitmesh.app.publish.publisher import MeshChange, require_separable
 from gitmesh.app.remote.access import require_real_mesh
 from gitmesh.app.status.query import status_errors
@@ -74,7 +73,7 @@ def plan_upgrade(
     clone = OperatorClone(open_mesh(repo).folder)
     require_real_mesh(clone.folder, "upgrade")
     will_commit = not names and not dry_run
-    base = update_for_upgrade(clone) if will_commit else None
+    base = update_main(clone) if will_commit else None
     if base is None:
         clone.fetch()
     checkout = open_main(clone, base.commit if base else "origin/main")
@@ -83,7 +82,7 @@ def plan_upgrade(
         changes, refusals = release_changes(checkout)
         if base:  # refuse uncommitted edits before any node changes
             require_separable(base, MeshChange(COMMIT_TITLE, changes))
-        files = sorted({*changes, *(base.unfinished.paths if base else ())})
+        files = sorted(changes)
     for name in names:
         if name not in checkout.mesh.nodes and (services := matching_ids(name, checkout.mesh.assignments)):
             raise UsageError(
@@ -106,19 +105,6 @@ def plan_upgrade(
             if each.severity.needs_attention:
                 warn(safe(f"warning: existing problem: {each.subject} {each.message}"))
     return UpgradePlan(checkout, nodes, not names, files, refusals)
-
-
-def update_for_upgrade(clone: OperatorClone) -> Base:
-    """Update main, keeping the unpushed commit of an earlier upgrade."""
-
-    def selects_version(change: CommittedChange) -> bool:
-        others = {path for path in change.paths if not pins_version(path)} - RETIRED_FILES
-        if "mesh.yaml" in others:
-            converted = upgrade_changes(change.before)
-            others -= {path for path in converted if converted[path] == change.after.files.get(path)}
-        return bool(change.paths) and all(change.edits_only(path, ["gitmesh"]) for path in others)
-
-    return update_main(clone, selects_version)
 
 
 def open_main(clone: OperatorClone, revision: str) -> Checkout:

@@ -10,12 +10,13 @@ from msgspec.structs import replace
 
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError, RefusedError
+from gitmesh.app.publish.base import update_main
 from gitmesh.app.publish.publisher import MeshChange, publish
 from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.remote.shell_steps import StepCallback
 from gitmesh.app.status.query import status_errors
 from gitmesh.app.upgrade.nodes import InspectedNode, Readiness, fetch_health, install_and_verify
-from gitmesh.app.upgrade.plan import COMMIT_TITLE, UpgradePlan, open_main, release_changes, update_for_upgrade
+from gitmesh.app.upgrade.plan import COMMIT_TITLE, UpgradePlan, open_main, release_changes
 from gitmesh.app.waiting.sync import SyncRequest, sync_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.verdict import Outcome
@@ -88,7 +89,7 @@ def _publish_commit(plan: UpgradePlan, on_progress: Callable[[str], None]) -> Pu
     """Push the commit that selects this version. If main is protected, return its pull request."""
     # Installing takes minutes, in which other operators may have changed main or added a node.
     clone = OperatorClone(plan.checkout.folder)
-    base = update_for_upgrade(clone)
+    base = update_main(clone)
     main = open_main(clone, base.commit)
     members = {name for name, node in main.mesh.nodes.items() if node.is_member}
     added = members - {each.name for each in plan.nodes}

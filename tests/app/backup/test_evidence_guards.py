@@ -7,7 +7,7 @@ from zipfile import ZipFile
 
 import pytest
 
-from gitmesh.app.backup import enable, probe
+from gitmesh.app.backup import probe
 from gitmesh.app.errors import CommandError
 from gitmesh.app.status import removed_backups, saved_orphans
 from gitmesh.assess.backups import RemovedApplication
@@ -67,18 +67,6 @@ def test_an_unreadable_status_lists_no_backup(monkeypatch):
 def test_a_final_point_covers_only_its_services_latest_saved_data(monkeypatch, point, facts, is_saved):
     stub(monkeypatch, saved_orphans, **SAVED | facts)
     assert bool(saved_orphans.saved_orphans([removed(point)], Mock(), checkout().record)) == is_saved
-
-
-@pytest.mark.parametrize(
-    ("paths", "is_own"),
-    [
-        ({"handed/backup-storage.yaml"}, True),
-        ({enable.RULES}, False),
-        ({"mesh.yaml", "nodes/athens.yaml"}, False),
-    ],
-)
-def test_enabling_backups_pushes_no_other_commit(paths, is_own):
-    assert enable._configures_backups(Mock(settings={}), Mock(paths=paths)) == is_own
 
 
 def test_a_server_that_accepts_everything_is_no_rest_storage():

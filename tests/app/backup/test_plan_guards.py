@@ -106,23 +106,6 @@ def test_a_restore_that_would_not_deploy_is_refused(monkeypatch, code):
         restore_point._require_valid(Mock(resolve=lambda: (None, [Mock(code=code, subject=SHOP)])), NOTES)
 
 
-@pytest.mark.parametrize(
-    ("name", "other_paths", "is_own"),
-    [
-        (NOTES, {"module", "rotations.yaml"}, True),
-        (WIKI, set(), False),
-        (NOTES, {"assignments/athens/wiki.yaml"}, False),
-    ],
-)
-def test_a_restore_pushes_an_earlier_commit_only_if_it_is_its_own(monkeypatch, name, other_paths, is_own):
-    monkeypatch.setattr(restore_point, "identity_of", Mock())
-    change = Mock(paths={"notes", *other_paths}, edits_only=lambda *_: False)
-    change.before.mesh.assignments = {}
-    change.after.mesh.assignments = {NOTES: Mock(module="notes", at=Mock(file="notes"))}
-    change.after.mesh.modules = {"notes": Mock(at=Mock(file="module"))}
-    assert restore_point._requests_restore(change, name) == is_own
-
-
 def test_a_returning_service_replaces_what_each_former_node_knew(monkeypatch):
     received = {
         "stolen": Exposure({"sql": 4, "foreign": 2}, cut_off={"sql"}, read_once=["key"], history_gap="gap"),

@@ -216,23 +216,21 @@ class PublishingCommand:
     proposal_code: int
     """The exit code if the command opens a pull request."""
     takes_value: bool = False
-    resumes_commits: bool = True
-    """Whether 0.4.0 could leave its commit unpushed and continue from there."""
 
 
 COMMANDS = [
-    PublishingCommand("set_sync", ASSIGNMENT, 75, takes_value=True, resumes_commits=False),
-    PublishingCommand("set_pr", ASSIGNMENT, 0, takes_value=True, resumes_commits=False),
-    PublishingCommand("sync_commit", ASSIGNMENT, 75, takes_value=True, resumes_commits=False),
+    PublishingCommand("set_sync", ASSIGNMENT, 75, takes_value=True),
+    PublishingCommand("set_pr", ASSIGNMENT, 0, takes_value=True),
+    PublishingCommand("sync_commit", ASSIGNMENT, 75, takes_value=True),
     PublishingCommand("add", "assignments/athens/wiki.yaml", 0, takes_value=True),
-    PublishingCommand("release", "modules/shop/module.yaml", 75, resumes_commits=False),
+    PublishingCommand("release", "modules/shop/module.yaml", 75),
     PublishingCommand("backup_enable", "mesh.yaml", 0),
     PublishingCommand("restore", ASSIGNMENT, 0),
     PublishingCommand("upgrade", "mesh.yaml", 75),
     PublishingCommand("forge_setup", "mesh.yaml", 75),
-    PublishingCommand("node_add", "nodes/thebes.yaml", 0, resumes_commits=False),
-    PublishingCommand("node_remove", "nodes/sparta.yaml", 75, resumes_commits=False),
-    PublishingCommand("node_remove_lost", "nodes/sparta.yaml", 75, resumes_commits=False),
+    PublishingCommand("node_add", "nodes/thebes.yaml", 0),
+    PublishingCommand("node_remove", "nodes/sparta.yaml", 75),
+    PublishingCommand("node_remove_lost", "nodes/sparta.yaml", 75),
     PublishingCommand("recover", "nodes/sparta.yaml", 1),
-    PublishingCommand("start", "mesh.yaml", 1, resumes_commits=False),
+    PublishingCommand("start", "mesh.yaml", 1),
 ]

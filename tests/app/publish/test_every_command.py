@@ -107,11 +107,31 @@ def a_commit_during_the_push(attempt, command, start):
     assert command.path in published and "runbook.md" not in published
 
 
+def an_unpushed_commit(attempt, command, start):
+    world = attempt.world
+    git(world.mesh, "commit", "-q", "--allow-empty", "-m", "Mine")
+    mine = git(world.mesh, "rev-parse", "HEAD")
+    run(attempt, command, 1)
+    assert "Mine" in attempt.output
+    assert git(world.mesh, "rev-parse", "HEAD") == mine and git(world.bare, "rev-parse", "main") == start
+    git(world.mesh, "push", "-q")
+    run(attempt, command)
+    assert command.path in published_paths(world, start)
+
+
 def cases():
     """In CI, every command meets two conditions. The others test shared code, so two commands suffice."""
-    shared = (a_rejected_push, a_protected_main, unrelated_edits, a_commit_during_the_push)
+    shared = (
+        a_rejected_push,
+        a_protected_main,
+        unrelated_edits,
+        a_commit_during_the_push,
+        an_unpushed_commit,
+    )
     for condition in (a_password, a_competing_push, *shared):
         for command in COMMANDS:
+            if condition is an_unpushed_commit and command.name in ("sync_commit", "node_add"):
+                continue  # one publishes the commit, and the other leaves its file to the operator
             is_in_ci = condition not in shared or command.name in ("add", "release")
             marks = () if is_in_ci else pytest.mark.system
             yield pytest.param(command, condition, id=f"{condition.__name__}-{command.name}", marks=marks)
@@ -124,22 +144,21 @@ def test_publishing(attempt, command, condition):
     condition(attempt, command, git(attempt.world.mesh, "rev-parse", "HEAD"))
 
 
-@pytest.mark.parametrize(
-    "command", [each for each in COMMANDS if each.resumes_commits], ids=lambda each: each.name
-)
 @pytest.mark.rule("I12")
-@pytest.mark.system(except_for=["add"])
-def test_unpushed_commits_are_recognised_by_content(attempt, command):
+def test_add_recognises_its_merged_commit_by_content(attempt):
+    command = next(each for each in COMMANDS if each.name == "add")
     attempt.prepare_for(command.name)
     world, start = attempt.world, git(attempt.world.mesh, "rev-parse", "HEAD")
+    git(world.mesh, "switch", "-qc", "topic")
     run(attempt, command)
-    git(world.bare, "update-ref", "refs/heads/main", start)
+    git(world.mesh, "switch", "-q", "main")
+    git(world.mesh, "merge", "-q", "topic")
     git(world.mesh, "commit", "-q", "--amend", "-m", "Another subject")
     own = git(world.mesh, "rev-parse", "HEAD")
 
     world.write("runbook.md", "Mine\n")
     git(world.mesh, "add", "runbook.md")
-    git(world.mesh, "commit", "-q", "--amend", "-C", "HEAD@{1}")
+    git(world.mesh, "commit", "-q", "--amend", "-C", "topic")
     mixed = git(world.mesh, "rev-parse", "HEAD")
     run(attempt, command, 1)
     assert git(world.mesh, "rev-parse", "HEAD") == mixed and not published_paths(world, start)

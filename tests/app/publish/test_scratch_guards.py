@@ -6,7 +6,7 @@ import pytest
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.publish import pull_requests
-from gitmesh.app.publish.base import update_main
+from gitmesh.app.publish.base import prepare_clone, update_main
 from gitmesh.app.publish.ignored_files import lending_ignored_files
 from gitmesh.app.publish.labels import label_of, unedited_commit
 from gitmesh.app.publish.scratch import CompetingEditError, Scratch, temporary_worktree
@@ -66,7 +66,7 @@ def test_an_unfinished_commit_follows_main_and_keeps_the_operators_edits(clone, 
     (clone.folder / "notes.txt").write_text("draft")
     with pytest.raises(CommandError):
         update_main(clone)
-    base = update_main(clone, lambda change: change.paths == {"shop.yaml"})
+    base = prepare_clone(clone, lambda change: change.paths == {"shop.yaml"})
     assert (base.start, base.commit, base.unfinished.paths) == (main, clone.head(), {"shop.yaml"})
     assert (clone.folder / "notes.txt").read_text() == "draft"
 

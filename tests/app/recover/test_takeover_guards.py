@@ -137,12 +137,10 @@ def test_a_commit_counts_as_the_recoverys_own_only_without_other_edits(monkeypat
     own = {path: blob for path, blob in edits.items() if path != "mesh.yaml"}
     monkeypatch.setattr(commits, "changes_between", lambda *_: edits)
     monkeypatch.setattr(commits, "key_changes", lambda *_: own)
-    monkeypatch.setattr(commits, "restore_services", lambda *_: own)
-    change = Mock(paths=set(edits), after=Mock(files=edits))
+    change = Mock(paths=set(edits))
     assert commits.replaces_keys(change, PLAN) == is_own
-    assert commits.requests_data(change, PLAN) == (own == edits)
     change.paths.add("README.md")
-    assert not commits.replaces_keys(change, PLAN) and not commits.requests_data(change, PLAN)
+    assert not commits.replaces_keys(change, PLAN)
 
 
 @pytest.mark.parametrize(

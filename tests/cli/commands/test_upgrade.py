@@ -16,7 +16,6 @@ from gitmesh.app.remote.access import Route
 from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.app.remote.ssh import LoginRejectedError, UnreachableError
 from gitmesh.app.upgrade import nodes, run
-from gitmesh.app.upgrade.plan import release_changes
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assess.verdict import Outcome
 from gitmesh.host.pull.reporting import node_documents
@@ -225,14 +224,3 @@ def test_booleans_keep_their_deployed_spelling_and_new_ones_arrive_as_typed(old:
     world.commit_push()
     assert world.deploy().pushed
     assert commands_and_variables(world) == before
-
-
-def test_unpushed_commit_with_converted_files_is_resumed(old: OldMesh) -> None:
-    world = old.world
-    deploy_capitalised_booleans(world)
-    for path, blob in release_changes(open_mesh(world.mesh, "HEAD"))[0].items():
-        world.write(path, blob.decode())
-    git(world.mesh, "commit", "-qam", "Interrupted")
-    done = gitmesh("upgrade", "--yes", "--repo", world.mesh)
-    assert done.exit_code == 0, done.output
-    assert open_mesh(world.mesh, "origin/main").mesh.gitmesh == __version__
