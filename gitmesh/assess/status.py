@@ -42,8 +42,6 @@ STOPPED = "stopped"
 STALE = "stale"
 BEHIND = "behind"
 UNKNOWN = "unknown"
-AT_GOAL = frozenset((APPLIED, STOPPED))
-"""The states in which an assignment is as declared."""
 STATES = (APPLIED, STARTING, HELD, WAITING, FAILED, ROLLED_BACK, PAUSED, STOPPED, STALE, BEHIND, UNKNOWN)
 """The states of an assignment.
 

@@ -50,7 +50,6 @@ class _TakesDashedValues(click.Command):
             if any(ctx.params[each] for each in ("unset", "secret", "sync", "pr")):
                 ctx.fail("Missing argument 'KEY=VALUE...', or the option --from-file.")
             return rest
-        del ctx.params["from_file"]  # the parameters identify an uncommitted edit of an earlier release
         self._check_dashed_values(ctx, words)
         return rest
 
@@ -141,7 +140,7 @@ def set_value(
     environment: str | None,
     repo: Path | None,
     form: str,
-    from_file: tuple[Path, ...] = (),
+    from_file: tuple[Path, ...],
 ) -> None:
     """Set a service's values, variables and secrets.
 

@@ -381,7 +381,7 @@ def _adopt_secrets(adoption: Adoption, mesh: Mesh, module: Module, node: str, *,
                 )
             else:
                 adoption.handed[name] = hand
-        elif is_imported and not requirement.optional and _ran_without_secret(adoption, mesh, module, name):
+        elif is_imported and not requirement.optional and _ran_without_secret(adoption, module, name):
             adoption.notes.append(
                 f"the running service has no `{name}`, so the vault generates one; to run without it, "
                 f"remove it from modules/{module.name}/module.yaml"
@@ -426,7 +426,7 @@ def _has_secret_value(adoption: Adoption, module: Module, secret: str) -> bool:
     return False
 
 
-def _ran_without_secret(adoption: Adoption, mesh: Mesh, module: Module, secret: str) -> bool:
+def _ran_without_secret(adoption: Adoption, module: Module, secret: str) -> bool:
     """Return whether variables prove that the service lacks the secret (`inspect` shows no files)."""
     ref = Ref(secret, "value")
     places = [each for each in module.texts if ref in references(each.text)]

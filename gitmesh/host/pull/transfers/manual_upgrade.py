@@ -87,7 +87,7 @@ def upgrade(installation: Installation, id_: str, now: int, progress: Callable[[
         filled = None if bundle is None else admit(node, fill(node, bundle)).declaration.assignments.get(id_)
         if bundle is None or filled is None:
             raise UpgradeError("the assignment is waiting for something else; run `gitmesh pull` for details")
-        if _is_automatic(root, bundle.declaration, id_):
+        if _is_automatic(bundle.declaration, id_):
             raise UpgradeError("this upgrade runs automatically; see `gitmesh status`")
         name = _pending_directory(root, filled)
         if not create_runtime(
@@ -161,7 +161,7 @@ def _check_not_paused(root: RootDir, id_: str, now: int) -> None:
         )
 
 
-def _is_automatic(root: RootDir, declaration: Declaration, id_: str) -> bool:
+def _is_automatic(declaration: Declaration, id_: str) -> bool:
     return any(each.assignment == id_ for each in declaration.transfers.values())
 
 
