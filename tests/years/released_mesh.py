@@ -140,4 +140,5 @@ def _installing_by_pulls(house: ReleasedMesh) -> Iterator[pytest.MonkeyPatch]:
         patch.setattr(upgrade_nodes, "route_in", lambda _, name: Route(name))
         patch.setattr(upgrade_nodes, "machine_obstacles", lambda _: ())
         patch.setattr(upgrade_nodes, "_upgrade_steps", install)
+        patch.setattr(upgrade_nodes, "_SETTLE_SECONDS", 0)
         yield patch

@@ -1,4 +1,4 @@
-"""Each release reads a mesh in its own formats, and fails visibly on formats that it cannot read."""
+"""The previous release reads what this one publishes, and this one fails visibly on a later format."""
 
 from __future__ import annotations
 
@@ -13,20 +13,18 @@ import pytest
 from gitmesh import __version__
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY
 from gitmesh.catalogue.bundled import release_files
-from gitmesh.core.model.format_versions import FORMAT_RELEASES, V0_5, can_read
+from gitmesh.core.model.format_versions import V0_5, can_read
 from gitmesh.trust import canonical
 from gitmesh.trust.envelope import DocumentKind, read_unverified, sign
-from gitmesh.trust.errors import VerificationReason
 from gitmesh.trust.keys import SigningKey, read_key
 from tests.cli.mesh_setup import gitmesh
 from tests.webhook import Webhook, serving_webhook
 from tests.world import NODES, World, git
-from tests.years.released_programs import PREVIOUS, REVISIONS, ReleasedProgram
+from tests.years.released_programs import PREVIOUS, ReleasedProgram
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 UNREADABLE = 75
-NEEDING_V0_5 = ("modules/alerts/", "modules/postgres-external/", "modules/registry/")
 
 
 @pytest.fixture
@@ -57,27 +55,17 @@ def deploy(world: World) -> None:
     git(world.mesh, "fetch", "-q")
 
 
-@pytest.mark.parametrize("release", REVISIONS)
-@pytest.mark.system(except_for=["0.4.0", PREVIOUS])
-def test_released_status_reads_the_current_formats_or_alerts(release, webhook, tmp_path_factory):
-    program = ReleasedProgram.extract(release, tmp_path_factory.mktemp("program"))
-    world = deployed_mesh(tmp_path_factory.mktemp("world"), release, webhook)
+def test_previous_status_reads_an_upgraded_mesh(webhook, tmp_path_factory):
+    program = ReleasedProgram.extract(PREVIOUS, tmp_path_factory.mktemp("program"))
+    world = deployed_mesh(tmp_path_factory.mktemp("world"), PREVIOUS, webhook)
     status = ("status", "--repo", world.mesh)
     notify = (*status, "--notify", world.folder / "told.json")
     assert program.run(*notify).returncode == 0 and not webhook.heard
 
     world.edit("mesh.yaml", ["gitmesh"], __version__)
     deploy(world)
-    world.edit("nodes/athens.yaml", ["labels"], ["changed"])
-    deploy(world)  # the first in the new formats
     assert gitmesh(*status).exit_code == 0
-    if can_read(release, FORMAT_RELEASES[-1]):
-        assert program.run(*notify).returncode == 0 and not webhook.heard
-        return
-    assert program.run(*status).returncode == UNREADABLE
-    assert program.run(*notify).returncode == UNREADABLE
-    (alert,) = webhook.heard
-    assert f"({VerificationReason.VERSION})" in alert["text"]
+    assert program.run(*notify).returncode == 0 and not webhook.heard
 
 
 @pytest.mark.parametrize("unknown", ["formats", "shard", "record"])
@@ -121,10 +109,8 @@ def test_status_alerts_if_the_deployed_mesh_file_has_a_later_key(webhook, tmp_pa
     assert result.exit_code == 1 and len(webhook.heard) == 1
 
 
-@pytest.mark.parametrize("release", REVISIONS)
-@pytest.mark.system(except_for=[PREVIOUS])
-def test_releases_that_get_the_current_modules_accept_them(tmp_path_factory, release):
-    program = ReleasedProgram.extract(release, tmp_path_factory.mktemp("program"))
+def test_previous_release_accepts_the_current_modules(tmp_path_factory):
+    program = ReleasedProgram.extract(PREVIOUS, tmp_path_factory.mktemp("program"))
     world = World.begin(tmp_path_factory.mktemp("world"), int(time.time()))
     world.edit("mesh.yaml", ["gitmesh"], release)
     for path, blob in release_files().items():

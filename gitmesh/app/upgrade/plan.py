@@ -22,7 +22,6 @@ from gitmesh.app.status.query import status_errors
 from gitmesh.app.upgrade.nodes import InspectedNode, NodeHealth, Readiness, fetch_health, inspect_node
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.ids import module_of, node_of
@@ -128,7 +127,7 @@ def release_changes(main: Checkout) -> tuple[dict[str, bytes | None], tuple[Refu
     refusals = check_stages(main, lambda each: each.preview(changes), lambda each: each)
     if not refusals:
         commit = main.commit or "HEAD"
-        retired = git_output(main.folder, "ls-tree", "--name-only", commit, "--", *RETIRED_FILES).split()
+        retired = OperatorClone(main.folder).git("ls-tree", "--name-only", commit, *RETIRED_FILES).split()
         return changes | dict.fromkeys(retired) | pinned_version_changes(main.folder, commit), ()
     if check_checkout(main).refusals:
         raise RefusedError(f"main does not resolve with gitmesh {__version__}", "gitmesh check")
