@@ -13,7 +13,6 @@ import pytest
 from gitmesh import __version__
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY
 from gitmesh.catalogue.bundled import release_files
-from gitmesh.core.model.format_versions import V0_5, can_read
 from gitmesh.trust import canonical
 from gitmesh.trust.envelope import DocumentKind, read_unverified, sign
 from gitmesh.trust.keys import SigningKey, read_key
@@ -112,10 +111,8 @@ def test_status_alerts_if_the_deployed_mesh_file_has_a_later_key(webhook, tmp_pa
 def test_previous_release_accepts_the_current_modules(tmp_path_factory):
     program = ReleasedProgram.extract(PREVIOUS, tmp_path_factory.mktemp("program"))
     world = World.begin(tmp_path_factory.mktemp("world"), int(time.time()))
-    world.edit("mesh.yaml", ["gitmesh"], release)
+    world.edit("mesh.yaml", ["gitmesh"], PREVIOUS)
     for path, blob in release_files().items():
-        if path.startswith(NEEDING_V0_5) and not can_read(release, V0_5):
-            continue  # `add` refuses them with `release-needed`
         world.write(path, re.sub(r"(?m)^( +image: [^@\s]+)(?=\s)", rf"\1@sha256:{'a' * 64}", blob.decode()))
     world.commit_push()
     checked = program.run("check", "--repo", world.mesh, "--format=json")
