@@ -60,6 +60,14 @@ def test_changes_name_the_upgrade_and_inspection_works(release: str, tmp_path: P
     assert house.states()["gitea@athens"]["state"] == "applied"
 
 
+def test_git_host_can_change_its_address(tmp_path: Path) -> None:
+    house = without_database(HOST_JOB, tmp_path)
+    house.world.edit("mesh.yaml", ["origin"], "ssh://git@203.0.113.9/srv/git/hellas.git")
+    assert refusal_codes(house) == []
+    house.world.edit("mesh.yaml", ["timezone"], "Europe/Athens")
+    assert refusal_codes(house) == ["release-needed"]
+
+
 def test_mesh_of_the_previous_release_takes_an_edit(tmp_path: Path) -> None:
     house = without_database(PREVIOUS, tmp_path, HERE)
     house.run("set", "gitea", "env.TZ=UTC")

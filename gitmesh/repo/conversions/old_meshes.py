@@ -12,10 +12,11 @@ from pathlib import PurePosixPath
 from msgspec import Struct
 
 from gitmesh.core.model.ids import module_of
-from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal
 from gitmesh.repo.conversions.releases import FIRST_RELEASE
+from gitmesh.repo.yaml.document import read
 from gitmesh.trust.sops_rules import RULES
 
 RETIRED_FILES = frozenset({"catalogue-ratchet.yaml"})
@@ -49,6 +50,8 @@ def is_maintenance(before: MeshFiles, after: MeshFiles, record: Record) -> bool:
         match PurePosixPath(path).parts[0].removesuffix(".yaml").removesuffix(".d"):
             case "nodes":
                 return path in before.files and path in after.files
+            case "mesh":  # the upgrade needs the git host, also at a new address
+                return _without_remotes(before) == _without_remotes(after)
             case "rotations":
                 return replaces_keys or not _starts_rotation(before.mesh, after.mesh)
             case "handed":
@@ -73,6 +76,11 @@ def _refusals(version: MeshFiles, record: Record) -> set[tuple[Code, str]]:
     from gitmesh.core.resolve.resolver import resolve  # imported late: `status` rarely resolves
 
     return {(each.code, each.subject) for each in (*version.refused, *resolve(version.mesh, record).refusals)}
+
+
+def _without_remotes(version: MeshFiles) -> dict[str, Json]:
+    settings, _ = read("mesh.yaml", version.files["mesh.yaml"])
+    return {key: value for key, value in (settings or {}).items() if key not in ("origin", "mailbox")}
 
 
 def _moving_modules(record: Record) -> set[str]:
