@@ -49,7 +49,7 @@ def test_renewal_keeps_the_encoding(release: str, tmp_path: Path) -> None:
     assert encoding(world) == before
 
 
-def test_rollout_keeps_its_encoding_and_continues_after_the_upgrade(tmp_path: Path) -> None:
+def test_renewal_keeps_a_rollout_in_its_encoding(tmp_path: Path) -> None:
     house = without_database(ROLLOUT, tmp_path)
     world, before = house.world, encoding(house.world)
     world.pass_time(2 * DAY)
@@ -57,8 +57,13 @@ def test_rollout_keeps_its_encoding_and_continues_after_the_upgrade(tmp_path: Pa
     world.deploy()
     assert encoding(world) == before
 
+
+def test_upgrade_releases_no_stage_and_the_rollout_then_continues(tmp_path: Path) -> None:
+    house = without_database(ROLLOUT, tmp_path)
+    world = house.world
+
     def workers_on_sparta() -> list[bool]:
-        files = world.root("sparta").glob("var/lib/gitmesh/files/*@sparta/app.json")
+        files = world.root("sparta").glob("var/lib/gitmesh/files/*@sparta/app.environment")
         return [b"WORKERS" in each.read_bytes() for each in files]
 
     containers = house.containers()

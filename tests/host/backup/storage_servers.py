@@ -8,11 +8,13 @@ import shutil
 import socket
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
+from gitmesh.fsops import exclusive_lock
 from gitmesh.host.backup.restic import BackupStorage
 from gitmesh.trust.secret import Secret
 from tests.host.servers import free_port
@@ -70,10 +72,15 @@ def s3_storage(folder: Path, address: str = ADDRESS) -> Iterator[BackupStorage]:
 @contextmanager
 def rest_storage(folder: Path, *options: str, port: int | None = None) -> Iterator[BackupStorage]:
     folder.mkdir(parents=True, exist_ok=True)
-    port = port or free_port()
+    is_fixed, port = port is not None, port or free_port()
     login = (f"--addr={ADDRESS}:{port}", f"--user={USER}", f"--pass={PASSWORD}")
     command = ("rclone", "serve", "restic", "--config=", "--cache-objects=false", *login, *options, folder)
-    with _serve(command, ADDRESS, port, folder.with_suffix(".log")):
+    # The archives name one port, so the workers that open them take turns.
+    lock = Path(tempfile.gettempdir(), f"gitmesh-storage-{port}.lock")
+    with (
+        exclusive_lock(lock) if is_fixed else nullcontext(),
+        _serve(command, ADDRESS, port, folder.with_suffix(".log")),
+    ):
         yield BackupStorage(f"rest:http://{ADDRESS}:{port}", CREDENTIAL)
 
 
