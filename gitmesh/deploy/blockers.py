@@ -98,7 +98,7 @@ def _old_mesh_blocker(state: RemoteState) -> Blocker | None:
         deployed = state.at_commit(state.head.approval.source.commit, state.record)
     except RepoError:  # main was rewritten
         return Blocker(upgrade_refusal(state.mesh).message, UPGRADE_COMMAND, refused=True)
-    before, after = (MeshFiles(each.tree.files, each.mesh, each.refused) for each in (deployed, state))
+    before, after = (MeshFiles(each.tree.files, each.mesh) for each in (deployed, state))
     if not is_maintenance(before, after, state.record):
         return Blocker(upgrade_refusal(state.mesh).message, UPGRADE_COMMAND, refused=True)
     if before.files == after.files and is_old_format(state.head.deploy.formats):

@@ -23,6 +23,7 @@ from gitmesh.core.model.refusal import CANNOT_RUN
 from gitmesh.deploy.confirmed_facts import revertible_upgrades
 from gitmesh.deploy.resolve_commit import resolve_commit
 from gitmesh.repo.conversions.records import as_once_deployed
+from gitmesh.repo.conversions.rules import with_former_choices
 from gitmesh.repo.git.history import first_parents
 from gitmesh.repo.git.log import commits, main_line
 from gitmesh.repo.git.tree import open_tree
@@ -109,7 +110,7 @@ def _replay_commits(cache: Path, record: Record, history: Sequence[str]) -> tupl
         mesh, refused = load_or_refuse(tree.files, unread=tree.refusals)
         if tree.refusals or {one.code for one in refused} - CANNOT_RUN:
             continue
-        if record != EMPTY:  # only an empty record starts in the newest formats
+        if record != EMPTY:  # an empty record marks the first deployment
             record = replace(record, next_orphan=max(record.next_orphan, first + RESTORE_GAP))
         record = apply_confirmations(record, _ended_purges(record, mesh))
         known = {*record.orphans, *record.purging, *backup_purges(record, *RemovedState)}
@@ -118,7 +119,8 @@ def _replay_commits(cache: Path, record: Record, history: Sequence[str]) -> tupl
             record, unmatched = _match_purged_orphans(
                 _confirm_all_moves(record), mesh, unmatched | new, first
             )
-        mesh = replace(mesh, purges=tuple(id_ for id_ in mesh.purges if id_ not in unmatched))
+        purges = tuple(id_ for id_ in mesh.purges if id_ not in unmatched)
+        mesh = with_former_choices(replace(mesh, purges=purges))
         for before in _candidate_records(record, unmatched):
             resolution = resolve_commit(mesh, before, tree.files, is_refused=False, is_past=True)
             if resolution.refusals:

@@ -99,11 +99,12 @@ def running(world: World, kind: type[ReleasedMesh] = ReleasedMesh) -> Iterator[R
         yield house
 
 
-def run_upgrade(house: ReleasedMesh) -> dict[str, object]:
+def run_upgrade(house: ReleasedMesh, *, deploys: bool = True) -> dict[str, object]:
     """Run `gitmesh upgrade`, with a pull in place of each installation. Return its JSON result."""
 
     def deploy(*_: object) -> Outcome:
-        house.settle()
+        if deploys:
+            house.settle()
         return Outcome.HEALTHY  # the command itself would wait for Caddy
 
     with _installing_by_pulls(house) as patch:

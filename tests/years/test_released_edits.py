@@ -3,18 +3,27 @@
 from __future__ import annotations
 
 import json
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh import __version__
+from gitmesh.app.edits.move import move_assignment
+from gitmesh.app.nodes.install import Survey
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.old_mesh import UpgradeNeededError, require_permitted_edit
 from gitmesh.core.model.format_versions import FORMAT
+from gitmesh.core.model.ids import node_of
+from gitmesh.deploy.agenda import Reviewer
+from gitmesh.deploy.remote_state import Origin
+from gitmesh.repo.yaml.edit import put
 from gitmesh.trust.document_bytes import read_slice
 from tests.world import DAY, git
 from tests.years.released import HERE, RELEASES
 from tests.years.released_mesh import ReleasedMesh, attempt_upgrade, run_upgrade
-from tests.years.scenarios import HOST_JOB, without_database
+from tests.years.scenarios import HOST_JOB, MOVED, MOVING, UNFINISHED, without_database
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
@@ -68,6 +77,56 @@ def test_git_host_can_change_its_address(tmp_path: Path) -> None:
     assert refusal_codes(house) == ["release-needed"]
 
 
+def test_moving_service_takes_only_the_edits_of_its_move(tmp_path: Path) -> None:
+    """Its old controller would refuse newer keys, and then could not deploy the move's confirmation."""
+    house = without_database(UNFINISHED, tmp_path)
+    refs = house.world.refs("refs/heads")
+    for command in (("set", "wiki", "env.TZ=UTC"), ("stop", "wiki"), ("remove", "wiki", "--yes")):
+        house.run(*command, expect=(3,))
+        assert_untouched(house, refs)
+    house.run("move", MOVED, node_of(MOVING))
+    assert refusal_codes(house) == []
+
+
+@pytest.mark.parametrize("awaited", [{}, {"database": "postgres@sparta"}])
+def test_only_an_awaited_import_can_be_confirmed(awaited: dict[str, str], tmp_path: Path) -> None:
+    checkout = open_mesh(without_database(OLD_RELEASES[-1], tmp_path, HERE).world.mesh)
+    entry = replace(checkout.record.of("gitea@athens"), awaited=awaited)
+    record = replace(checkout.record, assignments={**checkout.record.assignments, "gitea@athens": entry})
+    path = "assignments/athens/gitea.yaml"
+    with nullcontext() if awaited else pytest.raises(UpgradeNeededError):
+        confirmed = {path: put(checkout.files[path], ["moved"], ["database"])}
+        require_permitted_edit(replace(checkout, record=record), confirmed)
+
+
+def test_party_of_a_transfer_is_not_upgraded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The other party could no longer read its progress, even if the transfer has not started."""
+    house = without_database(OLD_RELEASES[-1], tmp_path, HERE)
+    checkout = open_mesh(house.world.mesh)
+    moved = checkout.with_files(move_assignment(checkout, "gitea@athens", "delphi").changes)
+    record = replace(checkout.record, transfers=moved.resolve()[0].record.transfers)
+    monkeypatch.setattr("gitmesh.app.workspace.checkout._known_record", lambda *_: (record, ""))
+    monkeypatch.setattr(Survey, "release", lambda _: OLD_RELEASES[-1])
+    result = attempt_upgrade(house)
+    assert result["result"] == "incomplete"
+    assert {each["node"] for each in result["nodes"] if each["state"] == "blocked"} >= {"athens", "delphi"}
+    assert {each["version"] for each in result["nodes"]} == {OLD_RELEASES[-1]}
+
+
+def test_operators_sign_only_renewals_and_the_upgrade(tmp_path: Path) -> None:
+    house = without_database(OLD_RELEASES[-1], tmp_path, HERE)
+    world = house.world
+    world.round()
+    house.run("node", "revoke", "athens", "--yes")
+    house.publish("Revoke athens")
+    reviewer = Reviewer(Origin(tmp_path / "operator.git", world.origin, world.now))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Reviewer, "_check_approver", lambda *_: None)  # the archive approves by merging
+        assert reviewer.fetch_agenda().refused.command == UPGRADE
+        run_upgrade(house, deploys=False)
+        assert reviewer.fetch_agenda().newest.resolution.mesh.nodes["athens"].state == "revoked"
+
+
 def test_mesh_of_the_previous_release_takes_an_edit(tmp_path: Path) -> None:
     house = without_database(PREVIOUS, tmp_path, HERE)
     house.run("set", "gitea", "env.TZ=UTC")
@@ -95,6 +154,7 @@ def test_manual_edit_is_refused_by_check_and_held_by_the_controller(tmp_path: Pa
         "incomplete",
         ["grant-missing"],
     )
+    house.run("remove", "tidy", "--yes", expect=(3,))  # the upgrade grants its job, so this is no fix
     house.run("remove", "probe", "--yes")  # a fix works on the old mesh
     house.publish("Remove the probe")
     assert run_upgrade(house)["result"] == "upgraded"

@@ -9,8 +9,11 @@ from pathlib import Path
 import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.catalogue.bundled import release_files
+from gitmesh.deploy.replay import replay_record
 from tests.world import git
 from tests.years.operated_mesh import VAULT
+from tests.years.released import HERE
 from tests.years.released_mesh import attempt_upgrade
 from tests.years.scenarios import (
     HOST_BACKUP,
@@ -24,6 +27,8 @@ from tests.years.scenarios import (
 )
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
+HOSTED = "postgres-external@athens"
 
 
 @pytest.mark.parametrize("survivor", ["backup", "main"])
@@ -55,6 +60,26 @@ def test_restored_git_host_finds_the_data_of_commits_that_are_now_refused(
 
     assert list(open_mesh(world.mesh).record.orphans.values()) == orphans
     assert (data_directory(world, NOTES) / KEY_DIGEST).exists()
+
+
+@pytest.mark.parametrize(("release", "provider"), [("0.5.0", HOSTED), ("0.6.0", "postgres@sparta")])
+def test_replay_chooses_the_provider_that_the_commits_release_chose(
+    release: str, provider: str, tmp_path: Path
+) -> None:
+    """In 0.5.0, a hosted server on the consumer's node took precedence over the mesh's choice."""
+    world = without_database(release, tmp_path, HERE).world
+    before = open_mesh(world.mesh, "HEAD")
+    hosted = "modules/postgres-external/module.yaml"
+    world.write(hosted, release_files(release)[hosted].decode().replace(", source: operator", ""))
+    world.write("assignments/athens/postgres-external.yaml", "values: {host: db.example.org, login: admin}\n")
+    world.write(
+        "modules/blog/module.yaml", "module: blog\nrequires: {database: {module: postgres-database}}\n"
+    )
+    world.write("assignments/athens/blog.yaml", "{}\n")
+    world.edit("mesh.yaml", ["choose", "postgres-database"], "postgres@sparta")
+    world.commit_push()
+    replayed = replay_record(world.bare, before.record, before.commit, world.commit_push("Later"))
+    assert replayed.of("blog@athens").providers == {"database": provider}
 
 
 def test_withdrawn_purge_of_the_first_release_deletes_no_key(tmp_path: Path) -> None:

@@ -11,12 +11,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from gitmesh.app.edits.assignment_draft import AssignmentDraft
-from gitmesh.app.edits.converted_files import convert_files
 from gitmesh.app.edits.image_edits import earlier_pins, put_images
 from gitmesh.app.edits.renamed_settings import keep_renamed_calls
 from gitmesh.app.edits.save_edits import Changes, edit_errors
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.converted_files import convert_files
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Json, Mesh
 from gitmesh.core.model.replicas import all_copies
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh

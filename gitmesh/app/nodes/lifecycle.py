@@ -41,6 +41,7 @@ from gitmesh.host.node.installation import NotEnrolledError, read_installation
 from gitmesh.host.node.pause import pause_assignment, pause_here, resume_here
 from gitmesh.host.node.programs import ContainerError, has_systemd, run
 from gitmesh.host.operate.restart import resume as resume_assignment
+from gitmesh.repo.conversions.releases import is_old_mesh
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.repo.load.nodes import parse_time
 from gitmesh.trust.documents import ReportedPause
@@ -215,6 +216,11 @@ def _is_removed_node(checkout: Checkout, name: str) -> bool:
 def _steps_after_revocation(checkout: Checkout, name: str, exposure: Exposure) -> Iterator[str]:
     """Yield the manual steps and warnings that follow the revocation of node `name`."""
     yield from manual_steps(exposure)
+    if is_old_mesh(checkout.mesh, checkout.record):
+        yield (
+            "after this change, run `gitmesh upgrade`: a vault that already has this release rotates nothing "
+            "in an old deployment"
+        )
     if shared := _shared_logins(checkout.mesh, exposure, name):
         yield (
             f"warning: the copies on other nodes lose {', '.join(shared)} until they pull the new login; "

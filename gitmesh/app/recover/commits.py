@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from gitmesh.app.ci_files.generate import pins_version
-from gitmesh.app.edits.converted_files import upgrade_changes
 from gitmesh.app.edits.lost_data import clear_confirmations
 from gitmesh.app.edits.lost_moves import call_off
 from gitmesh.app.edits.save_edits import Changes, changes_between
@@ -12,6 +11,7 @@ from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.recover.journal import RecoveryPlan
 from gitmesh.app.roles.seats import CONTROLLER, GIT, find_holder, host_git, take_seat
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.converted_files import upgrade_changes
 from gitmesh.core.model.backup import CREDENTIAL
 from gitmesh.core.model.mesh import LOST_ORPHANS
 from gitmesh.repo.conversions.releases import names_old_release

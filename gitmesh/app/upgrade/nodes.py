@@ -24,6 +24,7 @@ from gitmesh.app.status.published import fetch_with_reports
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.condition import BACKUP_REASONS, Condition, Reason, Severity
 from gitmesh.host.node.home import SERVICE
+from gitmesh.repo.conversions.releases import is_old_format
 
 _SETTLE_SECONDS = 240
 """Longer than the grace periods after which a node reports a broken service or tunnel as failed."""
@@ -115,7 +116,10 @@ def _find_obstacles(checkout: Checkout, name: str, survey: Survey, health: NodeH
             f"{PROGRAM} was installed manually", f"run `rm {PROGRAM}` on the node, or see {_MANUAL_GUIDE}"
         )
     # A transfer's worker runs outside the pull's lock, so two versions would share its journal.
-    if survey.release() and any(each.reason is Reason.TRANSFERRING for each in health.conditions):
+    is_transferring = any(each.reason is Reason.TRANSFERRING for each in health.conditions)
+    if is_old_format(checkout.record.formats):  # old nodes cannot read an upgraded party's progress
+        is_transferring |= any(name in each.spec.nodes for each in checkout.record.transfers.values())
+    if survey.release() and is_transferring:
         yield Obstacle("the node is transferring data", "gitmesh status --watch")
     yield from machine_obstacles(survey)
 

@@ -11,7 +11,6 @@ from gitmesh import __version__
 from gitmesh.app.checks.check import check_checkout
 from gitmesh.app.checks.stages import check_stages
 from gitmesh.app.ci_files.generate import pinned_version_changes
-from gitmesh.app.edits.converted_files import upgrade_changes
 from gitmesh.app.errors import RefusedError, UsageError
 from gitmesh.app.log import warn
 from gitmesh.app.names import matching_ids
@@ -22,6 +21,7 @@ from gitmesh.app.status.query import status_errors
 from gitmesh.app.upgrade.nodes import InspectedNode, NodeHealth, Readiness, fetch_health, inspect_node
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.converted_files import upgrade_changes
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.ids import module_of, node_of

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
-from gitmesh.core.model.refusal import Refusal
-from gitmesh.repo.conversions.old_meshes import MeshFiles, is_maintenance, removes_obstacle, upgrade_refusal
+from gitmesh.core.model.refusal import Code, Refusal
+from gitmesh.repo.conversions.old_meshes import MeshFiles, is_maintenance, upgrade_refusal
 from gitmesh.repo.conversions.releases import is_old_mesh
 
 
@@ -47,7 +47,17 @@ def _is_old(checkout: Checkout) -> bool:
 
 
 def _needs_upgrade(before: Checkout, after: Checkout) -> bool:
-    old, new = (MeshFiles(each.files, each.mesh, each.refused) for each in (before, after))
-    return _is_old(after) and not (
-        is_maintenance(old, new, after.record) or removes_obstacle(old, new, after.record)
+    old, new = (MeshFiles(each.files, each.mesh) for each in (before, after))
+    if not _is_old(after) or is_maintenance(old, new, after.record):
+        return False
+    return not _upgrade_obstacles(after) < _upgrade_obstacles(before)
+
+
+def _upgrade_obstacles(checkout: Checkout) -> set[tuple[Code, str]]:
+    """Return the refusals that would block the upgrade. An old mesh takes a change that only fixes some."""
+    from gitmesh.app.workspace.converted_files import upgrade_changes  # imported late: old meshes are rare
+
+    upgraded = (
+        checkout if "mesh.yaml" in checkout.mesh.broken else checkout.with_files(upgrade_changes(checkout))
     )
+    return {(each.code, each.subject) for each in upgraded.resolve()[1]}

@@ -679,7 +679,7 @@ class Mesh(Struct, frozen=True):
     """The address ranges of the reverse proxy in front of the edge."""
     request_log: bool = False
     check_images: bool | None = None
-    """None means the default, which is on if the format can carry it."""
+    """None means the default."""
     ask_to_deploy: bool = False
     poll_interval: str | None = None
     error_excerpts: bool = False
@@ -719,6 +719,8 @@ class Mesh(Struct, frozen=True):
     """The vault node in the newest trust root; None before genesis."""
     next_vault: str | None = None
     """The vault node in a trust root that is awaiting signatures."""
+    hosted_is_local: bool = False
+    """Whether a hosted server counts as local to its node, as it did in some replayed commits."""
     broken: frozenset[str] = frozenset()
     """IDs whose files were refused (`modules/x`, `nodes/y`, `contracts/z`, `module@node`).
 

@@ -258,7 +258,9 @@ def _local_providers(mesh: Mesh, requirement: Requirement, own: list[str], recor
     A hosted server does not, because its data is elsewhere. It still counts where leaving it out could
     replace the recorded provider.
     """
-    local = [each for each in own if not is_hosted_by(mesh, each, requirement.contract)]
+    local = [
+        each for each in own if mesh.hosted_is_local or not is_hosted_by(mesh, each, requirement.contract)
+    ]
     return local if recorded is None or recorded in local or not (local or recorded in own) else own
 
 

@@ -1,12 +1,12 @@
 """Decide which changes an old mesh takes before its upgrade.
 
 Its controller may be of any release, so this one cannot tell what other changes would do. The exceptions
-protect the mesh's keys, finish what is under way, or remove an obstacle to the upgrade.
+protect the mesh's keys and nodes, or finish what is under way.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import PurePosixPath
 
 from msgspec import Struct
@@ -17,16 +17,16 @@ from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal
 from gitmesh.repo.conversions.releases import FIRST_RELEASE
 from gitmesh.repo.yaml.document import read
-from gitmesh.trust.sops_rules import RULES
 
 RETIRED_FILES = frozenset({"catalogue-ratchet.yaml"})
 """The files that no release reads any longer. The upgrade deletes them."""
+_REMOTES = ("origin", "mailbox")
+_MOVE_KEYS = ("as", "moved", "fresh", "from", "pins", "place", "restore")
 
 
 class MeshFiles(Struct, frozen=True):
     files: Mapping[str, bytes]
     mesh: Mesh
-    refused: tuple[Refusal, ...]
 
 
 def upgrade_refusal(mesh: Mesh) -> Refusal:
@@ -51,36 +51,38 @@ def is_maintenance(before: MeshFiles, after: MeshFiles, record: Record) -> bool:
             case "nodes":
                 return path in before.files and path in after.files
             case "mesh":  # the upgrade needs the git host, also at a new address
-                return _without_remotes(before) == _without_remotes(after)
+                return _read_without(before, path, _REMOTES) == _read_without(after, path, _REMOTES)
             case "rotations":
                 return replaces_keys or not _starts_rotation(before.mesh, after.mesh)
             case "handed":
                 return replaces_keys
             case "purges":
                 return set(after.mesh.purges) <= set(before.mesh.purges)
-            case "assignments":  # cancelling a move also changes its consumers' pins
-                text = before.files.get(path, b"")
-                return any(PurePosixPath(path).stem == each or f"{each}@".encode() in text for each in moving)
+            case "assignments":
+                return _lasting_settings(before, paths, moving) == _lasting_settings(after, paths, moving)
             case _:
-                return path.startswith(("trust/", RULES))
+                return path.startswith("trust/") or path == ".sops.yaml"
 
     return all(map(is_permitted, paths))
 
 
-def removes_obstacle(before: MeshFiles, after: MeshFiles, record: Record) -> bool:
-    """Return whether the change fixes something that this release refuses, and causes no refusal."""
-    return _refusals(after, record) < _refusals(before, record)
+def _read_without(version: MeshFiles, path: str, keys: Collection[str]) -> dict[str, Json]:
+    settings, _ = read(path, version.files[path])
+    entries = settings.items() if isinstance(settings, dict) else ()
+    return {key: value for key, value in entries if key not in keys}
 
 
-def _refusals(version: MeshFiles, record: Record) -> set[tuple[Code, str]]:
-    from gitmesh.core.resolve.resolver import resolve  # imported late: `status` rarely resolves
-
-    return {(each.code, each.subject) for each in (*version.refused, *resolve(version.mesh, record).refusals)}
-
-
-def _without_remotes(version: MeshFiles) -> dict[str, Json]:
-    settings, _ = read("mesh.yaml", version.files["mesh.yaml"])
-    return {key: value for key, value in (settings or {}).items() if key not in ("origin", "mailbox")}
+def _lasting_settings(version: MeshFiles, paths: Collection[str], moving: Collection[str]) -> list[Json]:
+    """Return what the assignments among `paths` say, except what finishing or cancelling a move changes."""
+    found = []
+    for path in sorted(paths, key=lambda each: PurePosixPath(each).name):
+        if path.startswith("assignments/") and path in version.files:
+            module = PurePosixPath(path).stem
+            if module in moving:
+                found.append([module, _read_without(version, path, _MOVE_KEYS)])
+            else:  # a consumer's pin follows its provider
+                found.append([path, _read_without(version, path, ["pins"] if moving else [])])
+    return found
 
 
 def _moving_modules(record: Record) -> set[str]:
@@ -88,7 +90,8 @@ def _moving_modules(record: Record) -> set[str]:
     return {
         module_of(id_)
         for id_, each in record.assignments.items()
-        if each.moving or each.data_at or each.leaving or each.unconfirmed or record.transfers_of(each.as_)
+        if any((each.moving, each.data_at, each.leaving, each.unconfirmed, each.awaited))
+        or record.transfers_of(each.as_)
     }
 
 

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from msgspec.structs import replace
+
+from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.resolve.checks.architecture_checks import check_architectures
 from gitmesh.core.resolve.checks.backup_checks import check_backup_exclusions
 from gitmesh.core.resolve.checks.bucket_switches import check_bucket_switches
@@ -27,6 +30,11 @@ _ADDED_CHECKS: Mapping[str, tuple[Check, ...]] = {
     "0.8.0": (check_unsafe_places,),
 }
 """By release, the checks that a working mesh of an earlier release may fail."""
+
+
+def with_former_choices(mesh: Mesh) -> Mesh:
+    """Return a past commit's mesh, so that it gets the providers that its release chose."""
+    return replace(mesh, hosted_is_local=predates(mesh.gitmesh, "0.6.0"))
 
 
 def checks_added_since(named: str | None) -> list[Check]:

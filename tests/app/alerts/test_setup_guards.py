@@ -102,8 +102,7 @@ def test_a_server_may_have_a_port_but_email_takes_one_address():
             _mail_values(words)
 
 
-def test_a_marked_webhook_file_is_refused_for_its_mark(monkeypatch):
-    monkeypatch.setattr(alerts, "_check_format", lambda _: None)
+def test_a_marked_webhook_file_is_refused_for_its_mark():
     marked = {"webhook": Secret(b"\xef\xbb\xbfhttps://ntfy.example.org/Tulip0123")}
     with pytest.raises(MarkedSecretError):
         AlertSetup("alerts", AssignOptions(), marked).complete(tree(), None)

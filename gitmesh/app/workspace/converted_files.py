@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from gitmesh import __version__
-from gitmesh.app.edits.save_edits import edit_errors
+from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.bundled_jobs import has_bundled_host_jobs
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.core.model.mesh import Json
@@ -14,17 +14,23 @@ from gitmesh.core.resolve.grants import HOST_JOB, host_jobs, lacking_host_job_gr
 from gitmesh.repo.conversions.booleans import lower_booleans, lowered_entries
 from gitmesh.repo.load.override import OVERRIDE
 from gitmesh.repo.yaml.document import read
-from gitmesh.repo.yaml.edit import add, put
+from gitmesh.repo.yaml.edit import UneditableError, add, put
 
 
 def upgrade_changes(main: Checkout) -> dict[str, bytes | None]:
     """Return the edits that select this release, and record what is already deployed. Raises CommandError."""
-    lowered = convert_files(main)
-    changes: dict[str, bytes | None] = {**lowered, **_host_job_grants(main, lowered)}
+    changes = convert_files(main)
+    changes |= _host_job_grants(main, changes)
     if main.mesh.gitmesh != __version__:
-        with edit_errors("mesh.yaml"):
-            changes["mesh.yaml"] = put(main.files["mesh.yaml"], ["gitmesh"], __version__)
+        changes |= _edit_file(main.files, "mesh.yaml", lambda blob: put(blob, ["gitmesh"], __version__))
     return main.differing(changes)
+
+
+def _edit_file(files: Mapping[str, bytes], path: str, edit: Callable[[bytes], bytes]) -> dict[str, bytes]:
+    try:
+        return {path: edit(files[path])}
+    except UneditableError as error:
+        raise CommandError(f"{path}: {error}", "gitmesh check") from error
 
 
 def _host_job_grants(main: Checkout, converted: Mapping[str, bytes]) -> dict[str, bytes]:
@@ -39,8 +45,7 @@ def _host_job_grants(main: Checkout, converted: Mapping[str, bytes]) -> dict[str
             continue
         running = deployed.modules.get(each.module) if deployed and each.id in deployed.assignments else None
         if (running and host_jobs(running)) or has_bundled_host_jobs(main, main.mesh.modules[each.module]):
-            with edit_errors(each.at.file):
-                changes[each.at.file] = add(files[each.at.file], "grants", HOST_JOB)
+            changes |= _edit_file(files, each.at.file, lambda blob: add(blob, "grants", HOST_JOB))
     return changes
 
 
