@@ -12,7 +12,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.assess.rollouts import ROLLOUT_REASONS
 from gitmesh.assess.status import (
     APPLIED,
     FAILED,
@@ -25,7 +24,7 @@ from gitmesh.assess.status import (
 )
 from gitmesh.assess.uses import Use, describe_losses
 from gitmesh.core.data.command_guard import GUARDED
-from gitmesh.core.model.condition import IN_PROGRESS_REASONS, MAIN, Condition, Reason, Severity
+from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
 from gitmesh.core.model.frozen_text import (
     find_assignments,
     has_command_for_node,
@@ -36,45 +35,9 @@ from gitmesh.core.model.frozen_text import (
 )
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.ids import assignment_of
+from gitmesh.core.model.trait import Trait
 from gitmesh.text.wording import join_with_and, short_time
 
-_ABSENT = (
-    Reason.NODE_REVOKED,
-    Reason.NODE_LEFT,
-    Reason.NODE_SILENT,
-    Reason.NODE_PAUSED,
-    Reason.NODE_UNREPORTED,
-)
-"""Reasons why a node cannot be expected to act."""
-UNREACHABLE = (Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE)
-_DISCONNECTED = (Reason.NODE_UNREACHABLE, Reason.TUNNEL_SILENT)
-_SILENT_BACKEND = (Reason.BACKEND_DOWN, Reason.AWAITS_BACKEND)
-_WAITS = (Reason.AWAITS_PROVIDER, Reason.AWAITS_VAULT)
-_UNHEALTHY = (Reason.CONTAINER_ENDED, Reason.UNHEALTHY, Reason.STARTING)
-"""The symptoms of a service whose database is down or whose disk is full."""
-_NOT_SERVING = (*_UNHEALTHY, Reason.START_FAILED)
-_BEFORE_START = (
-    Reason.AWAITS_PULL,
-    Reason.AWAITS_RELEASE,
-    Reason.AWAITS_IMAGE,
-    Reason.STARTING,
-    Reason.AWAITS_ROLLOUT,
-    *_WAITS,
-)
-_BROKEN = (Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY)
-_DOWN = (
-    *(Reason.VAULT_FAILED, Reason.DATA_MISSING, Reason.IMAGE_UNAVAILABLE, Reason.PORT_TAKEN),
-    *(Reason.VALUE_WITHHELD, Reason.APPLY_FAILED, Reason.START_FAILED, Reason.PORT_BLOCKED),
-    *(Reason.ASSIGNMENT_PAUSED, Reason.ADDRESS_MISSING, *IN_PROGRESS_REASONS),
-    *(Reason.TRANSFER_FAILED, Reason.TRANSFERRING),
-    *_UNHEALTHY,
-    *_WAITS,
-)
-"""Reasons why an assignment may be unable to serve its consumers."""
-_DISK_FULL_SYMPTOMS = (
-    *(Reason.DEPLOY_REFUSED, Reason.PULL_FAILED, Reason.VAULT_FAILED, Reason.APPLY_FAILED),
-    *(Reason.AWAITS_PULL, Reason.CONTAINER_ENDED, Reason.UNHEALTHY, Reason.BACKEND_DOWN),
-)
 _NEXT_REPORT_SECONDS = 120
 """The time within which every node pulls and reports again."""
 _SLOW_PULL_SECONDS = 120
@@ -105,14 +68,16 @@ class Cause(Struct, frozen=True):
     @property
     def down(self) -> set[str]:
         """Return the services that are down because of this cause."""
-        waiting = {each.subject for each in self.follow if each.reason in _WAITS}
-        broken = (each for each in self.follow if each.reason in _BROKEN and each.severity.needs_attention)
+        waiting = {each.subject for each in self.follow if each.reason.has(Trait.AWAITS_MAIL)}
+        broken = (
+            each for each in self.follow if each.reason.has(Trait.BROKEN) and each.severity.needs_attention
+        )
         return (set(self.affects) - waiting) | {each.subject for each in broken}
 
     @property
     def concerns(self) -> set[str]:
         """Return the affected nodes and assignments, excluding those that only fail to reach another."""
-        followers = (each.subject for each in self.follow if each.reason not in UNREACHABLE)
+        followers = (each.subject for each in self.follow if not each.reason.has(Trait.UNREACHABLE))
         sites = (
             e.on for e in (self.condition, *self.follow) if e.reason is Reason.AWAITS_CERTIFICATE and e.on
         )
@@ -167,7 +132,7 @@ def fold_causes(causes: Iterable[Cause]) -> list[Cause]:
         condition = each.condition
         node = subject_node(condition.subject)
         words = re.sub(r"\b[\d.:-]{5,}\b", "", without_node(condition.message, node))
-        is_rollout = condition.reason in ROLLOUT_REASONS and node == condition.subject
+        is_rollout = condition.reason.has(Trait.ROLLOUT) and node == condition.subject
         if is_rollout or GUARDED.search(condition.message) or has_command_for_node(condition.message, node):
             words = f"{condition.subject}: {condition.message}"
         key = (
@@ -215,11 +180,11 @@ def _collect_conditions(status: MeshStatus) -> Iterator[Condition]:
     nodes = {node.node: node for node in status.nodes}
     witnesses: dict[str, list[Condition]] = {}
     for each in reported:
-        if each.reason in UNREACHABLE and subject_node(each.on) in nodes:
+        if each.reason.has(Trait.UNREACHABLE) and subject_node(each.on) in nodes:
             target = subject_node(each.on) if each.reason is Reason.NODE_UNREACHABLE else each.on
             witnesses.setdefault(target, []).append(each)
     for target, target_witnesses in witnesses.items():
-        if not any(each.reason in _ABSENT for each in nodes[subject_node(target)].conditions):
+        if not any(each.reason.has(Trait.NODE_INACTIVE) for each in nodes[subject_node(target)].conditions):
             yield _unreachable_condition(target, target_witnesses, nodes, status)
 
 
@@ -262,7 +227,8 @@ def silent_nodes(nodes: Sequence[NodeStatus], now: int) -> Iterator[tuple[str, C
         )
         # In a network partition both nodes report each other, and one report is necessarily older.
         cut = any(
-            each.reason in _DISCONNECTED and subject_node(each.on) in others for each in node.conditions
+            each.reason.has(Trait.DISCONNECTED) and subject_node(each.on) in others
+            for each in node.conditions
         )
         if now - node.age < since and not cut:
             late = (
@@ -309,14 +275,17 @@ class _CauseGraph:
             chain.append(following)
         return chain[-1]
 
-    def _find(self, subject: str, *reasons: Reason) -> Condition | None:
-        """Return the subject's highest-ranked condition with one of `reasons`, or None."""
-        return next((each for each in self._by_subject.get(subject, ()) if each.reason in reasons), None)
+    def _find(self, subject: str, *wanted: Reason | Trait) -> Condition | None:
+        """Return the subject's highest-ranked condition with one of the reasons or traits, or None."""
+        for each in self._by_subject.get(subject, ()):
+            if any(each.reason.has(one) if isinstance(one, Trait) else each.reason is one for one in wanted):
+                return each
+        return None
 
     def _candidate_causes(self, condition: Condition) -> Iterator[Condition | None]:
         """Yield the conditions that may explain `condition`, likeliest first, with None for absent ones."""
         subject, reason, node = condition.subject, condition.reason, subject_node(condition.subject)
-        if reason in _DISK_FULL_SYMPTOMS:
+        if reason.has(Trait.DISK_SYMPTOM):
             yield self._find(node, Reason.DISK_FULL)
         of_store = subject == self._vault and reason in (Reason.VAULT_FAILED, Reason.DATA_MISSING)
         if not needs_vault_recovery(condition.message) and (of_store or is_vault_error(condition.message)):
@@ -340,8 +309,8 @@ class _CauseGraph:
             yield self._find(MAIN, Reason.MAIN_REFUSED)
         elif reason in (Reason.START_FAILED, Reason.JOB_FAILED):
             yield from self._provider_outages(subject)
-        elif reason in _SILENT_BACKEND:
-            yield self._find(subject, *_DOWN)
+        elif reason.has(Trait.SILENT_BACKEND):
+            yield self._find(subject, Trait.FAILS_CONSUMERS)
             if reason is Reason.AWAITS_BACKEND and subject in self._providers:  # as when it is full
                 yield self._find(subject, Reason.PROVIDER_REFUSED)
             yield next(
@@ -350,15 +319,15 @@ class _CauseGraph:
             yield from self._provider_outages(subject)
         elif reason is Reason.AWAITS_CERTIFICATE:
             yield self._find(node, Reason.FIREWALL_DROPS, Reason.NAMES_UNRESOLVED)
-        elif reason in (Reason.CREDENTIAL_EXPOSED, Reason.ROTATING):
+        elif reason.has(Trait.OLD_SECRET):
             exposed = self._find(subject, Reason.CREDENTIAL_EXPOSED)
             yield self._find(subject_node(exposed.on), Reason.NODE_REVOKED) if exposed else None
         elif reason is Reason.SITE_FAILING:
-            yield self._find(subject, *_DOWN, *_SILENT_BACKEND, Reason.PORT_UNREACHABLE)
+            yield self._find(subject, Trait.FAILS_CONSUMERS, Trait.SILENT_BACKEND, Reason.PORT_UNREACHABLE)
             yield from self._provider_outages(subject)
         elif reason is Reason.UPDATING:
             yield self._find(subject, Reason.ROLLED_BACK)
-        elif reason in _UNHEALTHY:
+        elif reason.has(Trait.OUTAGE_SYMPTOM):
             yield from self._provider_outages(subject)
             yield self._find(node, Reason.NAMES_UNRESOLVED)
             if subject not in self._providers:  # a provider's refusal could equally be a result of its exit
@@ -369,17 +338,17 @@ class _CauseGraph:
                 yield back
             if reason is Reason.STARTING:
                 yield self._find(subject, Reason.CONTAINER_ENDED)
-        elif reason in _WAITS:
+        elif reason.has(Trait.AWAITS_MAIL):
             yield self._find(subject, Reason.PROVIDER_REFUSED)
             yield from self._outage_causes(condition.on)
             yield from self._outage_causes(self._vault)
             yield self._find(subject_node(condition.on), Reason.NODE_UNREACHABLE)
         elif reason is Reason.NODE_UNREACHABLE and condition.on:
-            yield self._find(subject_node(condition.on), *_ABSENT, Reason.NODE_UNREACHABLE)
+            yield self._find(subject_node(condition.on), Trait.NODE_INACTIVE, Reason.NODE_UNREACHABLE)
         elif reason is Reason.NODE_UNREACHABLE:
             yield next((each for each in self._tunnels if each.on == node), None)
         elif reason is Reason.TUNNEL_SILENT:
-            yield self._find(condition.on, *_ABSENT, Reason.AWAITS_PULL)
+            yield self._find(condition.on, Trait.NODE_INACTIVE, Reason.AWAITS_PULL)
             yield next(
                 (each for each in self._tunnels if (each.subject, each.on) == (condition.on, node)), None
             )
@@ -402,17 +371,22 @@ class _CauseGraph:
 
     def _outage_causes(self, assignment: str) -> Iterator[Condition | None]:
         """Yield the conditions that may explain why an assignment is not serving."""
-        yield self._find(subject_node(assignment), *_ABSENT)
-        yield self._find(assignment, *_DOWN, *_SILENT_BACKEND)
+        yield self._find(subject_node(assignment), Trait.NODE_INACTIVE)
+        yield self._find(assignment, Trait.FAILS_CONSUMERS, Trait.SILENT_BACKEND)
         yield self._find(subject_node(assignment), Reason.AWAITS_PULL)
 
     def _provider_outages(self, consumer: str) -> Iterator[Condition | None]:
         """Yield the conditions that show a required provider of `consumer` to be unavailable."""
         for provider in self._needs.get(consumer, ()):
-            yield self._find(provider, *_SILENT_BACKEND, Reason.DATA_MISSING, Reason.ASSIGNMENT_PAUSED)
+            yield self._find(provider, Trait.SILENT_BACKEND, Reason.DATA_MISSING, Reason.ASSIGNMENT_PAUSED)
             own_conditions = self._by_subject.get(consumer, ())
             yield next(
-                (each for each in own_conditions if each.reason in UNREACHABLE and each.on == provider), None
+                (
+                    each
+                    for each in own_conditions
+                    if each.reason.has(Trait.UNREACHABLE) and each.on == provider
+                ),
+                None,
             )
 
 
@@ -420,9 +394,11 @@ def _build_cause(root: Condition, follow: Sequence[Condition], serves: Sequence[
     """Return a cause with only its observed effects, because a silent node's services may still run."""
     conditions = (root, *follow)
     down = {each.subject for each in conditions if each.reason is Reason.BACKEND_DOWN}
-    cut = {(each.subject, each.on) for each in conditions if each.reason in UNREACHABLE}
+    cut = {(each.subject, each.on) for each in conditions if each.reason.has(Trait.UNREACHABLE)}
     dead = root.reason in (Reason.NODE_SILENT, Reason.NODE_LEFT) and bool(cut)
-    stopped = {each.subject for each in conditions if each.reason in _UNHEALTHY} | {on for _, on in cut}
+    stopped = {each.subject for each in conditions if each.reason.has(Trait.OUTAGE_SYMPTOM)} | {
+        on for _, on in cut
+    }
     broken_uses = [
         use
         for use in serves
@@ -433,22 +409,24 @@ def _build_cause(root: Condition, follow: Sequence[Condition], serves: Sequence[
         or (dead and _breaks_remote_consumer(use))
     ]
     named = {root.subject, *(each.consumer for each in broken_uses)}
-    waiting = [each.subject for each in follow if each.reason in _WAITS and each.subject not in named]
+    waiting = [
+        each.subject for each in follow if each.reason.has(Trait.AWAITS_MAIL) and each.subject not in named
+    ]
     broken_pairs = {(each.consumer, each.provider) for each in broken_uses}
     sites = [
         each.on
         for each in follow
-        if each.reason in UNREACHABLE and each.on and (each.subject, each.on) not in broken_pairs
+        if each.reason.has(Trait.UNREACHABLE) and each.on and (each.subject, each.on) not in broken_pairs
     ]
     sites = [each for each in sites if each not in named]
     effects = list(describe_losses(broken_uses))
-    is_early = root.severity is Severity.WAITING and root.reason in _BEFORE_START
+    is_early = root.severity is Severity.WAITING and root.reason.has(Trait.BEFORE_START)
     effects += [f"{join_with_and(sites)} cannot be reached{' yet' * is_early}"] * bool(sites)
     effects += [
         f"{join_with_and(waiting)} {'is' if len(set(waiting)) == 1 else 'are'} waiting for it"
     ] * bool(waiting)
     mentioned = {*named, *sites, *waiting}
-    victims = sorted({each.subject for each in follow if each.reason in _NOT_SERVING} - mentioned)
+    victims = sorted({each.subject for each in follow if each.reason.has(Trait.NOT_READY)} - mentioned)
     if victims:
         effects.append(f"{join_with_and(victims)} {'are' if victims[1:] else 'is'} not healthy")
     protected = [use.consumer for use in serves if use.sign_in and use not in broken_uses]

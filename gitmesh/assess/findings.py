@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from msgspec import Struct
@@ -18,30 +17,15 @@ from gitmesh.assess.overview import Overview, describe_cause, suggested_commands
 from gitmesh.assess.replicas import ReplicatedService
 from gitmesh.assess.status import MeshStatus
 from gitmesh.assess.watchlist import GIT, WatchedSite, Watchlist, sites_of
-from gitmesh.core.model.condition import BACKUP_REASONS, IN_PROGRESS_REASONS, Condition, Reason, Severity
+from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.error_excerpt import error_line
+from gitmesh.core.model.frozen_text import names_host
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.service_outcomes import ConfigResult
+from gitmesh.core.model.trait import Trait
 from gitmesh.text.safe import safe
 from gitmesh.text.wording import in_utc, join_with_and
 
-_DEPLOYING = (
-    *(Reason.STARTING, Reason.UPDATING, Reason.TRANSFERRING, Reason.AWAITS_PULL, Reason.AWAITS_RELEASE),
-    *(Reason.AWAITS_PROVIDER, Reason.AWAITS_VAULT, Reason.AWAITS_BACKEND, Reason.AWAITS_CERTIFICATE),
-    *IN_PROGRESS_REASONS,
-)
-"""The waits during which a site may be down. The reports tell if one takes too long."""
-_SILENCE = (
-    *(Reason.NODE_SILENT, Reason.NODE_UNREPORTED, Reason.NODE_UNREACHABLE),
-    *(Reason.TUNNEL_SILENT, Reason.AWAITS_PULL),
-)
-_UPDATE_FAILED = (
-    *(Reason.ROLLED_BACK, Reason.RELEASE_FAILED, Reason.IMAGE_UNAVAILABLE, Reason.APPLY_FAILED),
-    *(Reason.VALUE_WITHHELD, Reason.SECRET_REJECTED, Reason.AWAITS_BACKUP),
-)
-"""Failures during which the previous version normally serves, so an outage needs its own alert."""
-_HARMLESS_TO_SITES = (*BACKUP_REASONS, Reason.JOB_FAILED, Reason.AWAITS_ROLLOUT, Reason.AWAITS_CERTIFICATE)
-_SEEN_FROM_OUTSIDE = (Reason.BACKEND_DOWN, Reason.PORT_UNREACHABLE, Reason.AWAITS_CERTIFICATE)
 _JOB_PATIENCE_SECONDS = 400
 """A job that failed during a reboot stays failed until its next run. Bundled jobs run every five minutes."""
 _RESUME_SECONDS = 30
@@ -223,7 +207,7 @@ def backing_up(status: MeshStatus) -> set[str]:
 
 
 def _is_deploying(condition: Condition) -> bool:
-    return condition.reason in _DEPLOYING and condition.severity is Severity.WAITING
+    return condition.reason.has(Trait.DEPLOYING) and condition.severity is Severity.WAITING
 
 
 def reported_findings(overview: Overview, watched: Watchlist, own_node: str) -> Iterator[AlertFinding]:
@@ -288,23 +272,23 @@ def _describe_with_output(cause: Cause) -> str:
 
 def _names(condition: Condition, site: WatchedSite) -> bool:
     """Return whether the edge's condition about a certificate names the site's host."""
-    return site.url.split("/")[2] in re.findall(r"[\w.-]+", condition.message)
+    return names_host(condition.message, site.url.split("/")[2])
 
 
 def _kind_of(condition: Condition, status: MeshStatus) -> str:
     """Return a word that stays the same while one problem passes through several reasons."""
-    if condition.reason in _SILENCE:
+    if condition.reason.has(Trait.NODE_ABSENT | Trait.DISCONNECTED):
         return _SILENT
     if condition.reason is Reason.ROLLED_BACK:  # each rejected release is a problem of its own
         return f"{condition.reason} {_rejected_release(condition, status)}"
-    if condition.reason in _UPDATE_FAILED:
+    if condition.reason.has(Trait.UPDATE_FAILED):
         return str(condition.reason)
     if condition.reason is Reason.PROVIDER_REFUSED:
         return _REFUSED
-    if condition.reason in BACKUP_REASONS:
+    if condition.reason.has(Trait.BACKUP):
         return "backup"
     is_service = "@" in condition.subject and condition.reason is not Reason.ROTATING
-    return _OUTAGE if is_service and condition.reason not in _HARMLESS_TO_SITES else str(condition.reason)
+    return _OUTAGE if is_service and not condition.reason.has(Trait.SPARES_SITES) else str(condition.reason)
 
 
 def _rejected_release(rollback: Condition, status: MeshStatus) -> str:
@@ -322,4 +306,4 @@ def _patience(condition: Condition) -> int | None:
     if condition.reason is Reason.JOB_FAILED:
         return _JOB_PATIENCE_SECONDS
     is_of_node = subject_node(condition.subject) == condition.subject
-    return THREE_RUNS_SECONDS if is_of_node or condition.reason in _SEEN_FROM_OUTSIDE else 0
+    return THREE_RUNS_SECONDS if is_of_node or condition.reason.has(Trait.SEEN_FROM_OUTSIDE) else 0

@@ -13,7 +13,8 @@ from gitmesh.assess.status import BEHIND, PAUSED, STALE, STOPPED, UNKNOWN, MeshS
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.image_versions import distinct_tags, tag_of
-from gitmesh.core.model.service_outcomes import CHANGE_FAILURES, ConfigOutcome, failure_reason
+from gitmesh.core.model.service_outcomes import ConfigOutcome, failure_reason
+from gitmesh.core.model.trait import Trait
 
 KeptOutcomes = Mapping[str, Sequence[ConfigOutcome]]
 """The outcomes that the deploy branch keeps of moved services and revoked nodes, by assignment."""
@@ -54,7 +55,7 @@ def known_outcomes(status: MeshStatus | None, kept: KeptOutcomes, id_: str) -> l
 
 def change_failure(status: MeshStatus, node: NodeStatus, id_: str) -> Reason | None:
     """Return why the assignment's deployed change has failed, or None."""
-    own = (each for each in node.conditions if each.subject == id_ and each.reason in CHANGE_FAILURES)
+    own = (each for each in node.conditions if each.subject == id_ and each.reason.has(Trait.CHANGE_FAILED))
     return failure_reason(own) if node.has_accepted(status.seq) else None
 
 
@@ -75,4 +76,4 @@ def version_state(status: MeshStatus, node: NodeStatus, id_: str) -> VersionStat
         tags = [selected.get(tag, tag) for tag in serving]
         return replace(state, serving=tags, is_rejected=failure is not None)
     # A service whose image is unavailable may never have run.
-    return replace(state, is_rejected=failure in (Reason.ROLLED_BACK, Reason.RELEASE_FAILED))
+    return replace(state, is_rejected=failure is not None and failure.has(Trait.REJECTED))

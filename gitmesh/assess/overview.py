@@ -14,7 +14,6 @@ from gitmesh.assess.causes import Cause, causes_of, subject_node
 from gitmesh.assess.hint import Hint, new_address_command, revoke_lost_command
 from gitmesh.assess.missing_data import lacks_data
 from gitmesh.assess.replicas import Redundancy, ReplicatedService, assess_replicas, by_copy
-from gitmesh.assess.rollouts import ROLLOUT_REASONS
 from gitmesh.assess.states import HEALTHY, states_by_name
 from gitmesh.assess.status import STOPPED, MeshStatus, NodeStatus
 from gitmesh.core.model.condition import Condition, Reason, Severity, retry_advice
@@ -28,6 +27,7 @@ from gitmesh.core.model.frozen_text import (
     parse_failed_job,
 )
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
+from gitmesh.core.model.trait import Trait
 from gitmesh.text.program_errors import REGISTRY_RATE_LIMITED
 from gitmesh.text.wording import join_with_and
 
@@ -145,7 +145,7 @@ class Overview(Struct, frozen=True, dict=True):
             if each.concerns & chosen
             or (each.condition in self.status.conditions and each.condition.reason is not Reason.ROTATING)
             or assignment_of(each.condition.subject) in chosen
-            or (each.condition.reason in ROLLOUT_REASONS and each.condition.subject in rolled_out)
+            or (each.condition.reason.has(Trait.ROLLOUT) and each.condition.subject in rolled_out)
         ]
         down = {id_ for each in causes for id_ in each.down}
         replicated = [

@@ -11,23 +11,11 @@ from gitmesh.assess.causes import Cause, preview_of
 from gitmesh.assess.expectation import Expectation
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.status import REVOKED, MeshStatus, NodeStatus
-from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Condition, Reason, Severity
+from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
 from gitmesh.core.model.frozen_text import parse_failed_job
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
-from gitmesh.core.model.service_outcomes import CHANGE_FAILURES
+from gitmesh.core.model.trait import Trait
 
-_ABSENCES = (Reason.NODE_SILENT, Reason.NODE_UNREACHABLE, Reason.NODE_UNREPORTED, Reason.AWAITS_PULL)
-_DELAYS_DELIVERY = (
-    *(Reason.AWAITS_PULL, Reason.AWAITS_ROLLOUT, Reason.EXPIRED, Reason.DEPLOY_REFUSED),
-    *(Reason.NODE_UNREPORTED, Reason.NODE_SILENT, Reason.NODE_LEFT, Reason.NODE_PAUSED),
-)
-"""Reasons that keep a deployment from a service without naming it."""
-_OF_MACHINE = (Reason.DISK_FULL, Reason.FIREWALL_DROPS, Reason.IPV6_UNAVAILABLE, Reason.NAMES_UNRESOLVED)
-_OF_OWN_VERSION = (
-    *(*CHANGE_FAILURES, Reason.SECRET_REJECTED, Reason.SITE_FAILING),
-    *(Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY),
-)
-_OF_OLD_SECRETS = (Reason.CREDENTIAL_EXPOSED, Reason.ROTATING)
 _CLOCK_SECONDS = 5
 """How far a node's clock may be behind the controller's."""
 PULL_SECONDS = 120
@@ -86,7 +74,7 @@ def _revoked_replica_nodes(expected: Expectation, status: MeshStatus, causes: Se
         own = [each for each in causes if each.condition.subject == node.node]
         has_only_replicas = all(status.lead_of(id_) != id_ for id_ in node.assignments)
         takes_others_down = any(each.down - node.assignments.keys() for each in own)
-        keeps_secrets = any(one.reason in _OF_OLD_SECRETS for each in own for one in each.follow)
+        keeps_secrets = any(one.reason.has(Trait.OLD_SECRET) for each in own for one in each.follow)
         if has_only_replicas and not (takes_others_down or keeps_secrets):
             dropped.add(node.node)
     return dropped
@@ -106,7 +94,7 @@ def essential_conditions(selection: Selection, status: MeshStatus) -> list[Condi
             rotations = (each for each in status.rotations if each.secret == condition.subject)
             awaited = {node for each in rotations for node in each.waits_on}
             return bool(awaited) and awaited <= spare
-        return condition.reason in _ABSENCES and condition.subject in spare
+        return condition.reason.has(Trait.NODE_ABSENT) and condition.subject in spare
 
     return [each for each in selection.conditions if not only_lacks_replica(each)]
 
@@ -149,13 +137,13 @@ def _without_unused_tunnels(
 
 def _counts(cause: Cause, expected: Expectation, status: MeshStatus, named: Sequence[NodeStatus]) -> bool:
     condition = cause.condition
-    if condition.reason in (*BACKUP_REASONS, *expected.ignored):
+    if condition.reason.has(Trait.BACKUP) or condition.reason in expected.ignored:
         return False
     if _is_unrelated_preview(cause, status, expected.names):
         return False
     if condition.reason is Reason.AWAITS_CERTIFICATE:
         return _is_own_certificate(condition, expected, _assignments(named))
-    if expected.concerning is None or condition.reason in _DELAYS_DELIVERY:
+    if expected.concerning is None or condition.reason.has(Trait.DELAYS_DELIVERY):
         return True
     return any(assignment_of(each) in expected.concerning for each in cause.concerns)
 
@@ -182,7 +170,7 @@ def _is_unrelated_preview(cause: Cause, status: MeshStatus, names: Collection[st
 
 def _is_providers_own(cause: Cause, expected: Expectation) -> bool:
     """Return whether a provider fails in containers that the change leaves alone, and holds up nobody."""
-    is_failure = cause.condition.reason in _OF_OWN_VERSION and cause.condition.severity.needs_attention
+    is_failure = cause.condition.reason.has(Trait.OF_OWN_VERSION) and cause.condition.severity.needs_attention
     return is_failure and cause.concerns.issubset(expected.only_serving)
 
 
@@ -202,7 +190,7 @@ def _is_earlier_failure(
     if condition.reason in (Reason.AWAITS_CERTIFICATE, Reason.SECRET_REJECTED):
         return began - condition.since > PULL_SECONDS and not expected.must_serve
     age = (began or status.approved) - condition.since
-    if condition.reason in _OF_MACHINE:
+    if condition.reason.has(Trait.OF_MACHINE):
         return age > PULL_SECONDS and cause.concerns.isdisjoint(changed)
     job = parse_failed_job(condition.message) if condition.reason is Reason.JOB_FAILED else None
     return age > _CLOCK_SECONDS and (condition.subject, job) in expected.scheduled_jobs

@@ -8,16 +8,13 @@ from enum import StrEnum
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.assess.causes import UNREACHABLE, Cause
+from gitmesh.assess.causes import Cause
 from gitmesh.assess.status import STOPPED, UNKNOWN, MeshStatus, NodeStatus
 from gitmesh.assess.uses import Use, describe_losses
-from gitmesh.core.model.condition import BACKUP_REASONS, Reason
+from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Json
-
-_NODE_LOST = (Reason.NODE_SILENT, Reason.NODE_LEFT, Reason.NODE_REVOKED)
-_BESIDE = (Reason.JOB_FAILED, *BACKUP_REASONS, *UNREACHABLE)
-"""Failures that say nothing about the containers of their subject."""
+from gitmesh.core.model.trait import Trait
 
 
 class Redundancy(StrEnum):
@@ -103,7 +100,7 @@ def _stranded_by(cause: Cause, status: MeshStatus) -> set[str]:
     """Return the assignments that lose their node or a provider, so that healthy containers do not help."""
     # A provider's grace period delays alerts, but its consumers already lack it.
     root, stranded = cause.condition, cause.down.intersection(cause.affects) - set(cause.unreached)
-    if _is_outage(cause) and root.reason in _NODE_LOST:
+    if _is_outage(cause) and root.reason.has(Trait.NODE_LOST):
         stranded.update(id_ for node in status.nodes if node.node == root.subject for id_ in node.assignments)
     return stranded
 
@@ -111,12 +108,16 @@ def _stranded_by(cause: Cause, status: MeshStatus) -> set[str]:
 def _failed_by(cause: Cause, status: MeshStatus) -> set[str]:
     """Return the assignments that the cause explains if they do not serve. Any others are merely starting."""
     failures = (each for each in (cause.condition, *cause.follow) if each.severity.needs_attention)
-    return _stranded_by(cause, status) | {each.subject for each in failures if each.reason not in _BESIDE}
+    return _stranded_by(cause, status) | {each.subject for each in failures if _is_of_containers(each.reason)}
+
+
+def _is_of_containers(reason: Reason) -> bool:
+    return reason is not Reason.JOB_FAILED and not reason.has(Trait.BACKUP | Trait.UNREACHABLE)
 
 
 def _cut_by(cause: Cause) -> set[tuple[str, str]]:
     """Return each assignment that cannot reach another, with that one."""
-    found = {(each.subject, each.on) for each in cause.follow if each.reason in UNREACHABLE}
+    found = {(each.subject, each.on) for each in cause.follow if each.reason.has(Trait.UNREACHABLE)}
     return found if _is_outage(cause) else set()
 
 
@@ -134,7 +135,7 @@ def _assess(status: MeshStatus, causes: Sequence[Cause]) -> list[ReplicatedServi
     stranded = {id_ for each in causes for id_ in _stranded_by(each, status)}
     failed = {id_ for each in causes for id_ in _failed_by(each, status)}
     cut = {pair for each in causes for pair in _cut_by(each)}
-    lost_nodes = {each.condition.subject for each in causes if each.condition.reason in _NODE_LOST}
+    lost_nodes = {each.condition.subject for each in causes if each.condition.reason.has(Trait.NODE_LOST)}
     nodes = {id_: node for node in status.nodes for id_ in node.assignments}
     services = []
     for lead, copies in status.copies.items():

@@ -8,16 +8,16 @@ from msgspec import Struct
 
 from gitmesh.assess.hint import Hint
 from gitmesh.assess.stages import stages_json
-from gitmesh.core.model.condition import BACKUP_REASONS, Condition, Reason, Severity
+from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rollout import ModuleRollout
 from gitmesh.core.model.service_outcomes import ConfigResult
+from gitmesh.core.model.trait import Trait
 from gitmesh.text.wording import join_with_and
 from gitmesh.trust.documents import Deploy, Report, RunState
 from gitmesh.trust.rollout_state import decode_rollouts
 
-ROLLOUT_REASONS = (Reason.ROLLOUT_STOPPED, Reason.AWAITS_ROLLOUT)
 _PULL_SECONDS = 240
 """The time within which a working node accepts a deployment and reports it."""
 
@@ -132,4 +132,4 @@ def _find_blocker(
             Condition(each.subject, Reason.APPLY_FAILED, f"has failed: {each.message}")
             for each in report.failed
         ]
-    return next((e for e in problems if e.subject == id_ and e.reason not in BACKUP_REASONS), None)
+    return next((e for e in problems if e.subject == id_ and not e.reason.has(Trait.BACKUP)), None)

@@ -16,8 +16,9 @@ from gitmesh.assess.status import (
     MeshStatus,
     NodeStatus,
 )
-from gitmesh.core.model.condition import BACKUP_REASONS, Reason
+from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.confirmation import CopyState
+from gitmesh.core.model.trait import Trait
 from gitmesh.text.wording import join_with_and
 
 
@@ -38,23 +39,6 @@ _LABELS = {
     Serving.NONE: "no healthy version is serving",
     Serving.UNKNOWN: "the serving version is not confirmed",
 }
-_NOT_SERVING = {
-    *(Reason.STARTING, Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY, Reason.AWAITS_JOB),
-    *(Reason.PORT_TAKEN, Reason.PORT_BLOCKED, Reason.BACKEND_DOWN, Reason.ADDRESS_MISSING),
-}
-_NOT_STARTED = {
-    Reason.AWAITS_RELEASE,
-    Reason.IMAGE_UNAVAILABLE,
-    Reason.AWAITS_IMAGE,
-    Reason.AWAITS_BACKUP,
-    Reason.VALUE_WITHHELD,
-}
-_RUNNING = {
-    *(Reason.ROLLED_BACK, Reason.AWAITS_ROLLOUT, Reason.JOB_FAILED, Reason.AWAITS_CERTIFICATE),
-    *(Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE, Reason.RELEASE_FAILED, *BACKUP_REASONS),
-    *(Reason.SITE_FAILING, Reason.SECRET_REJECTED),
-}
-"""Reasons that cast no doubt on the service's own containers."""
 
 
 def serving_versions(status: MeshStatus) -> dict[str, Serving]:
@@ -72,11 +56,11 @@ def serving_version(node: NodeStatus, id_: str) -> Serving:
     reasons = {each.reason for each in node.conditions if each.subject == id_}
     if state == STOPPED:
         return Serving.STOPPED
-    if reasons & _NOT_SERVING:
+    if any(each.has(Trait.NONE_SERVES) for each in reasons):
         return Serving.NONE
-    if reasons & _NOT_STARTED:
+    if any(each.has(Trait.NOT_STARTED) for each in reasons):
         return Serving.UNCHANGED
-    if reasons - _RUNNING or state in (PAUSED, STALE, BEHIND, UNKNOWN):
+    if not all(each.has(Trait.STILL_RUNS) for each in reasons) or state in (PAUSED, STALE, BEHIND, UNKNOWN):
         return Serving.UNKNOWN
     runs_earlier = any(each.serving for each in node.outcomes.get(id_, ())[-1:])
     if state in (ROLLED_BACK, HELD) or Reason.RELEASE_FAILED in reasons or runs_earlier:

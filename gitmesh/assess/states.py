@@ -27,7 +27,8 @@ from gitmesh.assess.status import (
     MeshStatus,
     NodeStatus,
 )
-from gitmesh.core.model.condition import BACKUP_REASONS, Reason, Severity
+from gitmesh.core.model.condition import Reason, Severity
+from gitmesh.core.model.trait import Trait
 
 HEALTHY = "healthy"
 DOWN = "down"
@@ -51,7 +52,7 @@ def states_by_name(status: MeshStatus, causes: Iterable[Cause], down: Collection
     """Return the state of every node and assignment. `causes` start with the most severe."""
     problems = dict.fromkeys(down, DOWN)
     for cause in causes:
-        if cause.condition.reason not in BACKUP_REASONS:
+        if not cause.condition.reason.has(Trait.BACKUP):
             for name in _impaired_by(cause):
                 problems.setdefault(name, cause.condition.severity.value)
     states = {}

@@ -20,13 +20,13 @@ from gitmesh.assess.relevance import Selection, essential_conditions, select
 from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
 from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.trait import Trait
 
 FINAL_GAPS = (GapKind.RESTORE_ABORTED, GapKind.BACKUP_FAILED)
 """The failures that no later report withdraws."""
 _SUPERSEDING_GAPS = (GapKind.REPLACED, GapKind.RESTORE_CANCELLED)
 _CONCLUSIVE = (SiteAnswer.VERIFIED, SiteAnswer.ERROR)
 """After any other answer, the node's check decides. Only the node knows whether a 500 is new."""
-_NOT_PULLED = (Reason.AWAITS_PULL, Reason.NODE_UNREPORTED)
 
 
 class ChangeState(StrEnum):
@@ -234,7 +234,7 @@ def _is_failure(condition: Condition, verdict: ChangeVerdict) -> bool:
     if not verdict.expected.awaits_timers:
         return condition.severity.needs_attention
     if condition.severity is Severity.OVERDUE:
-        return condition.reason in _NOT_PULLED and condition.subject in verdict.evidence.unreachable
+        return condition.reason.has(Trait.NOT_PULLED) and condition.subject in verdict.evidence.unreachable
     return condition.severity is not Severity.WAITING
 
 

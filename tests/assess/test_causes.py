@@ -16,9 +16,10 @@ from gitmesh.assess.service_facts import ServiceFacts
 from gitmesh.assess.status import MeshStatus
 from gitmesh.assess.uses import Use
 from gitmesh.core.data.command_guard import guarded_by
-from gitmesh.core.model.condition import Condition, Reason, Severity, waiting_condition
+from gitmesh.core.model.condition import TRAITS, Condition, Reason, Severity, reasons_with, waiting_condition
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.refusal import Code
+from gitmesh.core.model.trait import Trait
 from gitmesh.report.status.mesh import render
 from gitmesh.report.status.node_details import node_lines
 from gitmesh.trust.documents import ApplyReport, Report, ReportedPause
@@ -368,6 +369,15 @@ def test_node_specific_commands_are_not_folded() -> None:
     waits = {name: [failed(ids[0], Reason.DATA_MISSING, says.format(name))] for name, ids in nodes.items()}
     text = render(build_overview(nodes, **waits))
     assert all(says.format(name) in text for name in nodes)
+
+
+def test_every_reason_has_a_row_of_traits() -> None:
+    assert list(TRAITS) == list(Reason)
+
+
+@pytest.mark.parametrize("trait", Trait)
+def test_every_trait_is_shared_by_several_reasons(trait: Trait) -> None:
+    assert len(reasons_with(trait)) > 1
 
 
 def test_every_reason_has_page_and_distinct_code() -> None:

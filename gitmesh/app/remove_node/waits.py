@@ -33,9 +33,10 @@ from gitmesh.assess.status import MeshStatus
 from gitmesh.assess.verdict import ChangeVerdict, Outcome
 from gitmesh.core.data.confirmations import former_lead_facts
 from gitmesh.core.data.handover import OUTCOMES
-from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.condition import Reason, reasons_with
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.replicas import copies
+from gitmesh.core.model.trait import Trait
 from gitmesh.report.status.verdict import closing_lines
 from gitmesh.text.safe import safe
 from gitmesh.trust.documents import MOVED_REF
@@ -44,12 +45,6 @@ _PATIENCE_SECONDS = 150
 """Services report failures until their providers' nodes have pulled too."""
 _PROBE_SECONDS = 20
 _APPROVE = "gitmesh approve --key FILE"
-_OF_REVOKED_NODE = (
-    Reason.NODE_REVOKED,
-    Reason.CREDENTIAL_EXPOSED,
-    Reason.TUNNEL_SILENT,
-    Reason.NODE_UNREACHABLE,
-)
 
 
 class RemovalWaits(Struct, frozen=True):
@@ -137,7 +132,7 @@ class RemovalWaits(Struct, frozen=True):
             names=needed
             | survivors,  # the other copies of a replicated service confirm their new login first
             concerning={*needed, *map(node_of, needed)},
-            ignored=_OF_REVOKED_NODE,
+            ignored=reasons_with(Trait.OF_REVOKED_NODE),
         )
 
         def confirm(_: ChangeVerdict) -> set[str]:

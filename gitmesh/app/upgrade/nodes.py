@@ -22,14 +22,14 @@ from gitmesh.app.roles.start_steps import SSH_CONFIG, hook_steps
 from gitmesh.app.status.mesh_status import status_of
 from gitmesh.app.status.published import fetch_with_reports
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.core.model.condition import BACKUP_REASONS, Condition, Reason, Severity
+from gitmesh.core.model.condition import Condition, Reason, Severity
+from gitmesh.core.model.trait import Trait
 from gitmesh.host.node.home import SERVICE
 from gitmesh.repo.conversions.releases import is_old_format
 
 _SETTLE_SECONDS = 240
 """Longer than the grace periods after which a node reports a broken service or tunnel as failed."""
 _POLL_SECONDS = 5
-_UNRELATED = {*BACKUP_REASONS, Reason.AWAITS_ROLLOUT}
 _MANUAL_GUIDE = "`gitmesh help upgrade-guide upgrade-manually`"
 
 
@@ -178,4 +178,5 @@ def _new_problems(before: NodeHealth, after: NodeHealth) -> list[Condition]:
     """Return the conditions that the upgrade may have caused. It may be the fix for the earlier ones."""
     known = {each.key for each in before.conditions}
     new = [each for each in after.conditions if each.key not in known]
-    return [each for each in new if each.severity is not Severity.PAUSED and each.reason not in _UNRELATED]
+    related = (e for e in new if e.reason is not Reason.AWAITS_ROLLOUT and not e.reason.has(Trait.BACKUP))
+    return [each for each in related if each.severity is not Severity.PAUSED]

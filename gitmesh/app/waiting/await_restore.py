@@ -16,9 +16,10 @@ from gitmesh.assess.expectation import Evidence, Expectation
 from gitmesh.assess.gaps import GapKind
 from gitmesh.assess.status import MeshStatus
 from gitmesh.assess.verdict import ChangeVerdict, Outcome, judge
-from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.condition import Reason, reasons_with
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.trait import Trait
 from gitmesh.core.model.transfer import TransferPhase, restore_id
 from gitmesh.report.status.verdict import unverified_lines
 from gitmesh.text.safe import safe
@@ -51,7 +52,7 @@ def await_restore(
         names=ids,
         concerning=[*ids, *map(node_of, ids)],
         # A new machine gets its certificates only after the operator has changed DNS.
-        ignored=[Reason.ROTATING, Reason.CREDENTIAL_EXPOSED, Reason.AWAITS_CERTIFICATE],
+        ignored=[*reasons_with(Trait.OLD_SECRET), Reason.AWAITS_CERTIFICATE],
     )
     expected = tolerating_earlier_failures(expected, checkout.mesh)
     polling = Polling(sites=sites, patience=_PATIENCE_SECONDS)

@@ -16,9 +16,10 @@ from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.expectation import Expectation, SiteProbe
 from gitmesh.assess.overview import describe_cause, suggested_commands
 from gitmesh.assess.verdict import ChangeState, Outcome
-from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.condition import reasons_with
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.replicas import assignment_nodes
+from gitmesh.core.model.trait import Trait
 from gitmesh.report.status.endings import edge_lines
 from gitmesh.text.safe import safe
 
@@ -40,7 +41,7 @@ def await_service(
         must_serve=True,
         names=names,
         concerning=[*names, *replicas, node_of(id_)],
-        ignored=[Reason.ROTATING, Reason.CREDENTIAL_EXPOSED],
+        ignored=reasons_with(Trait.OLD_SECRET),
     )
     commit = OperatorClone(checkout.folder).head()
     pushed = open_mesh(checkout.folder, commit, like=checkout)

@@ -26,6 +26,7 @@ from gitmesh.assess.verdict import ChangeVerdict, judge
 from gitmesh.core.data.handover import OUTCOMES
 from gitmesh.core.model.condition import MAIN, SITE_GRACE_SECONDS, Reason, Severity
 from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.trait import Trait
 from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.host.node.enrolment import START_PULL
 
@@ -33,8 +34,6 @@ _HOOK_SECONDS = 3
 """How long a bare repository's hook gets to deploy before the controller's job is started too."""
 _DEPLOY_REST_SECONDS = 10
 _REPORT_REST_SECONDS = 5
-_NEEDS_VAULT = (Reason.AWAITS_VAULT, Reason.AWAITS_PROVIDER, Reason.ROTATING)
-_NEEDS_NO_PULL = (Reason.AWAITS_ROLLOUT, Reason.TRANSFERRING, Reason.AWAITS_TAKE_OVER)
 _Tags = Mapping[str, Hashable]
 
 
@@ -195,7 +194,7 @@ def _wake_nodes(
             due.update(each.node for each in selection.nodes if each.leaving)
         due -= _nodes_in_cut_over(status)
         # During an exchange of secrets, a pull without new mail would keep its node busy when the mail comes.
-        awaits_mail = status.inboxes and any(each.condition.reason in _NEEDS_VAULT for each in waits)
+        awaits_mail = status.inboxes and any(each.condition.reason.has(Trait.NEEDS_VAULT) for each in waits)
         stage = None if awaits_mail else frozenset(each.key for each in selection.conditions)
         for node, tag in tags.items():
             inputs = (status.inboxes.get(node), stage)
@@ -218,9 +217,9 @@ def _nodes_in_cut_over(status: MeshStatus) -> set[str]:
 def _nodes_of(cause: Cause, status: MeshStatus, checkout: Checkout) -> Iterator[str]:
     """Yield the nodes whose pull may resolve the cause."""
     for each in (cause.condition, *cause.follow):
-        if each.reason not in _NEEDS_NO_PULL:
+        if not each.reason.has(Trait.NEEDS_NO_PULL):
             yield from map(subject_node, (each.subject, each.on))
-        if each.reason in _NEEDS_VAULT:
+        if each.reason.has(Trait.NEEDS_VAULT):
             yield node_of(status.vault)
         if each.reason is Reason.ROTATING:
             yield from (

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.failed_run import FailedRun, RunOutput
 from gitmesh.core.model.frozen_text import VAULT_ERROR_PREFIX, parse_failed_job
+from gitmesh.core.model.trait import Trait
 
 MAIN = "main"
 """The subject of conditions about the main branch."""
@@ -100,11 +101,121 @@ class Reason(StrEnum):
     BACKUP_GAP = "backup-gap"
     BACKUP_OVERDUE = "backup-overdue"
 
+    def has(self, traits: Trait) -> bool:
+        """Return whether the reason has any of `traits`."""
+        return bool(TRAITS[self] & traits)
 
-BACKUP_REASONS = (Reason.BACKUP_FAILED, Reason.BACKUP_UNVERIFIED, Reason.BACKUP_OVERDUE, Reason.BACKUP_GAP)
-"""Problems with a service's backups. The service itself still works."""
-IN_PROGRESS_REASONS = (Reason.AWAITS_BACKUP, Reason.AWAITS_IMAGE, Reason.AWAITS_JOB, Reason.AWAITS_TAKE_OVER)
-"""Reasons for background work or a pending operator action, which are not failures."""
+
+# fmt: off
+TRAITS: Mapping[Reason, Trait] = {
+    Reason.NODE_REVOKED: Trait.NODE_LOST | Trait.NODE_INACTIVE | Trait.OF_REVOKED_NODE,
+    Reason.CREDENTIAL_EXPOSED: Trait.OLD_SECRET | Trait.OF_REVOKED_NODE,
+    Reason.NODE_LEFT: Trait.NODE_LOST | Trait.NODE_INACTIVE | Trait.DELAYS_DELIVERY,
+    Reason.NODE_SILENT: Trait.NODE_LOST | Trait.NODE_INACTIVE | Trait.NODE_ABSENT | Trait.DELAYS_DELIVERY,
+    Reason.NODE_PAUSED: Trait.NODE_INACTIVE | Trait.DELAYS_DELIVERY,
+    Reason.NODE_UNREPORTED: (
+        Trait.NODE_INACTIVE | Trait.NODE_ABSENT | Trait.NOT_PULLED | Trait.DELAYS_DELIVERY
+    ),
+    Reason.DISK_FULL: Trait.OF_MACHINE,
+    Reason.DEPLOY_REFUSED: Trait.DISK_SYMPTOM | Trait.DELAYS_DELIVERY,
+    Reason.MAIN_REFUSED: Trait.NONE,
+    Reason.EXPIRED: Trait.DELAYS_DELIVERY,
+    Reason.VAULT_FAILED: Trait.DISK_SYMPTOM | Trait.FAILS_CONSUMERS,
+    Reason.PULL_FAILED: Trait.DISK_SYMPTOM,
+    Reason.ASSIGNMENT_PAUSED: Trait.FAILS_CONSUMERS,
+    Reason.FIREWALL_DROPS: Trait.OF_MACHINE,
+    Reason.IPV6_UNAVAILABLE: Trait.OF_MACHINE,
+    Reason.NAMES_UNRESOLVED: Trait.OF_MACHINE,
+    Reason.TUNNEL_SILENT: Trait.DISCONNECTED | Trait.ONLY_DELAYS | Trait.OF_REVOKED_NODE,
+    Reason.ADDRESS_MISSING: Trait.NONE_SERVES | Trait.FAILS_CONSUMERS,
+    Reason.TRANSFER_FAILED: Trait.FAILS_CONSUMERS | Trait.TRANSFER,
+    Reason.DATA_MISSING: Trait.FAILS_CONSUMERS,
+    Reason.IMAGE_UNAVAILABLE: (
+        Trait.NOT_STARTED | Trait.FAILS_CONSUMERS | Trait.CHANGE_FAILED
+        | Trait.UPDATE_FAILED | Trait.OF_OWN_VERSION
+    ),
+    Reason.PORT_TAKEN: Trait.NONE_SERVES | Trait.FAILS_CONSUMERS,
+    Reason.VALUE_WITHHELD: Trait.NOT_STARTED | Trait.FAILS_CONSUMERS | Trait.UPDATE_FAILED,
+    Reason.SECRET_REJECTED: Trait.STILL_RUNS | Trait.UPDATE_FAILED | Trait.OF_OWN_VERSION,
+    Reason.RELEASE_FAILED: (
+        Trait.STILL_RUNS | Trait.REJECTED | Trait.CHANGE_FAILED | Trait.UPDATE_FAILED
+        | Trait.OF_OWN_VERSION
+    ),
+    Reason.ROLLED_BACK: (
+        Trait.STILL_RUNS | Trait.REJECTED | Trait.CHANGE_FAILED | Trait.UPDATE_FAILED
+        | Trait.OF_OWN_VERSION
+    ),
+    Reason.APPLY_FAILED: Trait.DISK_SYMPTOM | Trait.FAILS_CONSUMERS | Trait.UPDATE_FAILED,
+    Reason.START_FAILED: (
+        Trait.CRASH | Trait.BROKEN | Trait.NOT_READY | Trait.NONE_SERVES | Trait.FAILS_CONSUMERS
+        | Trait.OF_OWN_VERSION
+    ),
+    Reason.CONTAINER_ENDED: (
+        Trait.DISK_SYMPTOM | Trait.CRASH | Trait.BROKEN | Trait.NOT_READY | Trait.OUTAGE_SYMPTOM
+        | Trait.NONE_SERVES | Trait.FAILS_CONSUMERS | Trait.OF_OWN_VERSION
+    ),
+    Reason.UNHEALTHY: (
+        Trait.DISK_SYMPTOM | Trait.BROKEN | Trait.NOT_READY | Trait.OUTAGE_SYMPTOM | Trait.NONE_SERVES
+        | Trait.FAILS_CONSUMERS | Trait.OF_OWN_VERSION
+    ),
+    Reason.PROVIDER_REFUSED: Trait.NONE,
+    Reason.JOB_FAILED: Trait.STILL_RUNS | Trait.SPARES_SITES,
+    Reason.STARTING: (
+        Trait.NOT_READY | Trait.OUTAGE_SYMPTOM | Trait.NONE_SERVES | Trait.FAILS_CONSUMERS | Trait.DEPLOYING
+        | Trait.BEFORE_START
+    ),
+    Reason.UPDATING: Trait.DEPLOYING,
+    Reason.PORT_BLOCKED: Trait.NONE_SERVES | Trait.FAILS_CONSUMERS,
+    Reason.BACKEND_DOWN: (
+        Trait.DISK_SYMPTOM | Trait.SILENT_BACKEND | Trait.SEEN_FROM_OUTSIDE | Trait.NONE_SERVES
+    ),
+    Reason.NODE_UNREACHABLE: (
+        Trait.NODE_ABSENT | Trait.UNREACHABLE | Trait.DISCONNECTED | Trait.STILL_RUNS | Trait.OF_REVOKED_NODE
+    ),
+    Reason.PORT_UNREACHABLE: Trait.UNREACHABLE | Trait.SEEN_FROM_OUTSIDE | Trait.STILL_RUNS,
+    Reason.SITE_FAILING: Trait.STILL_RUNS | Trait.OF_OWN_VERSION,
+    Reason.TRANSFERRING: Trait.FAILS_CONSUMERS | Trait.DEPLOYING | Trait.NEEDS_NO_PULL | Trait.TRANSFER,
+    Reason.AWAITS_TAKE_OVER: Trait.FAILS_CONSUMERS | Trait.BACKGROUND | Trait.DEPLOYING | Trait.NEEDS_NO_PULL,
+    Reason.AWAITS_IMAGE: (
+        Trait.NOT_STARTED | Trait.FAILS_CONSUMERS | Trait.BACKGROUND | Trait.DEPLOYING | Trait.BEFORE_START
+    ),
+    Reason.AWAITS_BACKUP: (
+        Trait.NOT_STARTED | Trait.FAILS_CONSUMERS | Trait.UPDATE_FAILED | Trait.BACKGROUND | Trait.DEPLOYING
+    ),
+    Reason.AWAITS_RELEASE: Trait.NOT_STARTED | Trait.DEPLOYING | Trait.BEFORE_START,
+    Reason.AWAITS_JOB: Trait.NONE_SERVES | Trait.FAILS_CONSUMERS | Trait.BACKGROUND | Trait.DEPLOYING,
+    Reason.AWAITS_BACKEND: Trait.SILENT_BACKEND | Trait.DEPLOYING,
+    Reason.AWAITS_CERTIFICATE: (
+        Trait.SEEN_FROM_OUTSIDE | Trait.STILL_RUNS | Trait.SPARES_SITES | Trait.DEPLOYING
+    ),
+    Reason.AWAITS_PROVIDER: (
+        Trait.FAILS_CONSUMERS | Trait.DEPLOYING | Trait.BEFORE_START | Trait.ONLY_DELAYS | Trait.AWAITS_MAIL
+        | Trait.NEEDS_VAULT
+    ),
+    Reason.AWAITS_VAULT: (
+        Trait.FAILS_CONSUMERS | Trait.DEPLOYING | Trait.BEFORE_START | Trait.ONLY_DELAYS | Trait.AWAITS_MAIL
+        | Trait.NEEDS_VAULT
+    ),
+    Reason.ROLLOUT_STOPPED: Trait.ONLY_DELAYS | Trait.ROLLOUT,
+    Reason.AWAITS_ROLLOUT: (
+        Trait.STILL_RUNS | Trait.SPARES_SITES | Trait.BEFORE_START | Trait.DELAYS_DELIVERY
+        | Trait.NEEDS_NO_PULL | Trait.ROLLOUT
+    ),
+    Reason.AWAITS_PULL: (
+        Trait.NODE_ABSENT | Trait.NOT_PULLED | Trait.DISK_SYMPTOM | Trait.DEPLOYING | Trait.BEFORE_START
+        | Trait.DELAYS_DELIVERY
+    ),
+    Reason.AWAITS_DEPLOY: Trait.NONE,
+    Reason.AWAITS_APPROVAL: Trait.NONE,
+    Reason.ROTATING: Trait.NEEDS_VAULT | Trait.OLD_SECRET,
+    Reason.BACKUP_FAILED: Trait.STILL_RUNS | Trait.SPARES_SITES | Trait.BACKUP,
+    Reason.BACKUP_UNVERIFIED: Trait.STILL_RUNS | Trait.SPARES_SITES | Trait.BACKUP,
+    Reason.BACKUP_GAP: Trait.STILL_RUNS | Trait.SPARES_SITES | Trait.BACKUP,
+    Reason.BACKUP_OVERDUE: Trait.STILL_RUNS | Trait.SPARES_SITES | Trait.BACKUP,
+}
+"""What each reason means to the code that judges it. A test requires a row for every reason."""
+# fmt: on
+
 SITE_GRACE_SECONDS = 60
 """How long a changed site may fail. A service without a health check is reported before it is ready."""
 _NUMBER = re.compile(r"0x[0-9a-f]+|[0-9]+")
@@ -184,6 +295,11 @@ class Condition(Struct, frozen=True):
         return self.subject, self.reason, self.on
 
 
+def reasons_with(traits: Trait) -> list[Reason]:
+    """Return the reasons that have any of `traits`."""
+    return [each for each in Reason if each.has(traits)]
+
+
 def may_end_with_restart(condition: Condition, id_: str, needs: Container[str]) -> bool:
     """Return whether the condition is about a service, or is a refusal by a provider that it `needs`."""
     is_refusal = condition.reason is Reason.PROVIDER_REFUSED and condition.subject in needs
@@ -250,7 +366,7 @@ def _has_new_output(condition: Condition, before: Condition) -> bool:
         return run.container != earlier.container  # it is still running, and keeps logging
     if run and earlier and run.ended == earlier.ended:
         return False  # the earlier text was masked with secrets that may have been rotated since
-    if condition.reason in (Reason.ROLLED_BACK, Reason.RELEASE_FAILED):
+    if condition.reason.has(Trait.REJECTED):
         return True  # new lines belong to another version
     return _without_numbers(condition) != _without_numbers(before)
 

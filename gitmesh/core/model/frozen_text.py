@@ -70,6 +70,11 @@ def find_assignments(message: str) -> list[str]:
     return re.findall(r"(?<![\w-])[\w-]+@[\w-]+", message)
 
 
+def names_host(message: str, host: str) -> bool:
+    """Return whether an `awaits-certificate` condition is about `host`. Reports have no field for it."""
+    return host in re.findall(r"[\w.-]+", message)
+
+
 def has_verification_code(message: str, *codes: str) -> bool:
     """Return whether a report's `stale` field contains one of these `VerificationReason` codes."""
     return any(f"({code})" in message for code in codes)

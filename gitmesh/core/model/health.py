@@ -17,6 +17,7 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.failed_run import FailedRun, RunOutput
 from gitmesh.core.model.partial_struct import PartialStruct
 from gitmesh.core.model.schedule import seconds
+from gitmesh.core.model.trait import Trait
 
 if TYPE_CHECKING:
     from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
@@ -80,7 +81,7 @@ class Health(PartialStruct, frozen=True):
     @property
     def is_down(self) -> bool:
         """Return whether the container exited or could not be started."""
-        return self.reason in (Reason.CONTAINER_ENDED, Reason.START_FAILED)
+        return self.reason is not None and self.reason.has(Trait.CRASH)
 
 
 NO_HEALTH_CHECK = Health(HealthState.NONE)

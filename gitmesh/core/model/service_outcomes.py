@@ -11,12 +11,11 @@ from gitmesh.core.model.condition import Condition, Reason, Severity
 
 MAX_OUTCOMES = 20
 """The number of configurations that a node remembers for each service."""
-CHANGE_FAILURES = (Reason.ROLLED_BACK, Reason.RELEASE_FAILED, Reason.IMAGE_UNAVAILABLE)
-"""The failures that a change causes. A service that has worked for months can have any of the others."""
 _FAILURES = (
-    *CHANGE_FAILURES,
-    *(Reason.PORT_TAKEN, Reason.APPLY_FAILED, Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY),
+    *(Reason.ROLLED_BACK, Reason.RELEASE_FAILED, Reason.IMAGE_UNAVAILABLE, Reason.PORT_TAKEN),
+    *(Reason.APPLY_FAILED, Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY),
 )
+"""The reasons of a failed outcome. Reports publish the first that applies."""
 
 
 class ConfigResult(StrEnum):

@@ -8,12 +8,13 @@ from contextlib import suppress
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gitmesh.core.model.condition import IN_PROGRESS_REASONS, Condition, Reason
+from gitmesh.core.model.condition import Condition, Reason, reasons_with
 from gitmesh.core.model.failed_run import RunOutput
 from gitmesh.core.model.health import AssignmentHealth, HealthSample, rollback_obstacle
 from gitmesh.core.model.image_versions import version_tags
 from gitmesh.core.model.partial_struct import PartialStruct
 from gitmesh.core.model.restarts import ContainerRestarts
+from gitmesh.core.model.trait import Trait
 from gitmesh.host.apply.history import has_failed
 from gitmesh.host.apply.result import LEFT, ApplyResult, with_declared_names
 from gitmesh.host.apply.versions import ChosenVersions, EarlierLookup
@@ -178,7 +179,8 @@ def manual_rollback_remarks(
     for id_ in sorted(unhealthy.keys() & histories.keys()):
         history, running = histories[id_], chosen.runs[id_]
         fails = any(
-            each.health.reason not in (Reason.STARTING, *IN_PROGRESS_REASONS) for each in unhealthy[id_]
+            each.health.reason not in (Reason.STARTING, *reasons_with(Trait.BACKGROUND))
+            for each in unhealthy[id_]
         )
         if history.worked in ("", bundle) or not (fails or has_failed(history)):
             continue

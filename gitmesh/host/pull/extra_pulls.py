@@ -18,10 +18,11 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh import fsops
-from gitmesh.core.model.condition import Condition, Reason, Severity
+from gitmesh.core.model.condition import Condition, Severity
 from gitmesh.core.model.frozen_text import UNIT_DESCRIPTION_PREFIX
 from gitmesh.core.model.heartbeat import TIMER_SECONDS
 from gitmesh.core.model.restarts import ContainerRestarts, has_just_restarted
+from gitmesh.core.model.trait import Trait
 from gitmesh.host.node.home import PULL_RESTRICTIONS, SERVICE, TIMER, UNITS
 from gitmesh.host.node.man_page import DOCUMENTATION
 from gitmesh.host.node.programs import ContainerError, run
@@ -39,12 +40,6 @@ _SCHEDULED_SECONDS = TIMER_SECONDS + 30
 """How far ahead polls are scheduled. The timer's next pull replaces them when it ends."""
 _MAX_DELAY_SECONDS = 30
 """A longer delay gains little over the timer."""
-_SLOW_WAITS = (Reason.AWAITS_TAKE_OVER, Reason.AWAITS_ROLLOUT, Reason.TRANSFERRING)
-"""Waits for an operator, for other nodes' trial period, or for a worker that starts its own pulls."""
-_GIT_WAITS = (Reason.AWAITS_VAULT, Reason.AWAITS_PROVIDER)
-"""Waits for a document in the mailbox."""
-_CRASHES = (Reason.CONTAINER_ENDED, Reason.START_FAILED)
-"""Failures that a later pull may roll back."""
 _RESTART_WATCH_SECONDS = 20
 """How soon a pull looks for the next restart of a container, which may confirm a loop."""
 
@@ -102,8 +97,8 @@ def follow_up_delay(
 
     It follows the newest wait's backoff, or comes soon if a restart may be the start of a loop.
     """
-    waits = (each for each in conditions if each.severity is Severity.WAITING or each.reason in _CRASHES)
-    delays = (_backoff(now - each.since) for each in waits if each.reason not in _SLOW_WAITS)
+    waits = (each for each in conditions if each.severity is Severity.WAITING or each.reason.has(Trait.CRASH))
+    delays = (_backoff(now - each.since) for each in waits if not each.reason.has(Trait.NEEDS_NO_PULL))
     soon = [each for each in delays if each <= _MAX_DELAY_SECONDS]
     if any(has_just_restarted(each.restarts, now) for each in restarts if not each.is_loop):
         soon.append(_RESTART_WATCH_SECONDS)
@@ -136,7 +131,7 @@ def plan_follow_up(result: PullResult, watch: Watch | None, now: int, polled: in
 
 def _is_polled(wait: Condition, result: PullResult, watch: Watch | None, now: int) -> bool:
     """Return whether polls notice the end of a wait as soon as follow-up pulls would."""
-    if watch is None or wait.reason not in _GIT_WAITS:
+    if watch is None or not wait.reason.has(Trait.AWAITS_MAIL):
         return False
     on_servers = (*result.unanswered, *result.untested)
     awaits_server = any(each.assignment == wait.subject and each.on == wait.on for each in on_servers)

@@ -13,8 +13,9 @@ from contextlib import suppress
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.model.condition import Condition, Reason, escalate_overdue
+from gitmesh.core.model.condition import Condition, escalate_overdue
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.trait import Trait
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters import adapter
 from gitmesh.host.adapters.base import Backend, NoAdapterError, ObservingAdapter
@@ -31,11 +32,6 @@ from gitmesh.trust.seal import open_issued, seal_issued
 from gitmesh.vault.idle import last_idle_run
 from gitmesh.vault.mailbox import Mailbox
 from gitmesh.vault.paths import KEYS
-
-_REPEATABLE = (
-    *(Reason.AWAITS_BACKEND, Reason.BACKEND_DOWN, Reason.AWAITS_PROVIDER, Reason.AWAITS_VAULT),
-    *(Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE),
-)
 
 
 class WatchedServer(Struct, frozen=True):
@@ -120,7 +116,10 @@ def is_repeatable(result: PullResult) -> bool:
     explained = {ApplyFailure(each.subject, each.message) for each in result.conditions}
     return (
         not (result.new or result.stale or result.paused or result.unanswered)
-        and all(each.reason in _REPEATABLE for each in result.conditions)
+        and all(
+            each.reason.has(Trait.SILENT_BACKEND | Trait.AWAITS_MAIL | Trait.UNREACHABLE)
+            for each in result.conditions
+        )
         and explained.issuperset(result.failed)
     )
 

@@ -11,6 +11,7 @@ from gitmesh.assess.serving import Serving, serving_version
 from gitmesh.assess.status import MeshStatus, NodeStatus
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.confirmation import CopyState
+from gitmesh.core.model.frozen_text import names_host
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.report.refusals.markdown import code
 from gitmesh.text.wording import join_with_and
@@ -103,4 +104,5 @@ def _lacks_main_certificate(status: MeshStatus, id_: str) -> bool:
     """An alias without a certificate leaves the site working."""
     hosts = {url.split("/")[2] for url in status.services[id_].urls} if id_ in status.services else set()
     waits = (each for node in status.nodes for each in node.conditions if each.on == id_)
-    return any(e.reason is Reason.AWAITS_CERTIFICATE and hosts.intersection(e.message.split()) for e in waits)
+    messages = [each.message for each in waits if each.reason is Reason.AWAITS_CERTIFICATE]
+    return any(names_host(message, host) for message in messages for host in hosts)

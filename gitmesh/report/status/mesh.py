@@ -21,7 +21,6 @@ from gitmesh.assess.overview import (
     describe_cause,
     without_commands,
 )
-from gitmesh.assess.rollouts import ROLLOUT_REASONS
 from gitmesh.assess.serving import Serving, serving_versions
 from gitmesh.assess.stages import stage_lines
 from gitmesh.assess.states import HEALTHY
@@ -35,6 +34,7 @@ from gitmesh.core.model.frozen_text import (
 )
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.trait import Trait
 from gitmesh.report.screen import PIPE, Screen
 from gitmesh.report.status.backups import backup_summary
 from gitmesh.report.status.ssh_commands import Ssh, hint_with_ssh, with_ssh
@@ -103,7 +103,7 @@ def _cause_lines(
     yield from _labelled(condition.severity, first, screen)
     # Commands and log lines are never wrapped, so that they can be copied.
     yield from (f"{_INDENT}{safe(each)}" for each in ways)
-    for progress in status.rollouts if condition.reason in ROLLOUT_REASONS else ():
+    for progress in status.rollouts if condition.reason.has(Trait.ROLLOUT) else ():
         if progress.module == condition.subject:
             effects += stage_lines(progress.rollout)
     if sites := _affected_sites(cause, overview):

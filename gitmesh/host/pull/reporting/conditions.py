@@ -10,11 +10,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from msgspec import Struct
 
 from gitmesh.core.model.condition import (
-    IN_PROGRESS_REASONS,
     Condition,
     Reason,
     Severity,
     pull_failure,
+    reasons_with,
     waiting_condition,
 )
 from gitmesh.core.model.declaration import Declaration
@@ -23,6 +23,7 @@ from gitmesh.core.model.failed_run import NO_OUTPUT
 from gitmesh.core.model.frozen_text import PAUSE_PREFIX, format_failed_job
 from gitmesh.core.model.health import HealthSample
 from gitmesh.core.model.ids import assignment_of, module_of
+from gitmesh.core.model.trait import Trait
 from gitmesh.host.apply.summary import ApplySummary, FailingAssignment, still_on_version
 from gitmesh.host.fill.holes import VAULT
 from gitmesh.host.fill.result import FilledDeclaration
@@ -73,7 +74,7 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
             if reason is Reason.AWAITS_TAKE_OVER and why in awaited:
                 continue  # all containers wait for the same user of a directory
             awaited.add(why)
-            error = None if reason in IN_PROGRESS_REASONS else ApplyFailure(id_, f"{what}: {why}")
+            error = None if reason.has(Trait.BACKGROUND) else ApplyFailure(id_, f"{what}: {why}")
             phrase = _phrase_for_reason(reason)
             if reason is Reason.IMAGE_UNAVAILABLE:
                 phrase += still_on_version(summary.outdated_tags.get(id_, ()))
@@ -160,7 +161,7 @@ def container_errors(summary: ApplySummary) -> Iterator[ApplyFailure]:
             yield from (
                 ApplyFailure(outcome.assignment, f"{what}: {why}")
                 for what, why in outcome.failed.items()
-                if outcome.reasons.get(what) not in IN_PROGRESS_REASONS
+                if outcome.reasons.get(what) not in reasons_with(Trait.BACKGROUND)
             )
     for each in summary.failing:
         if not each.rolled_back:
@@ -197,7 +198,7 @@ def _health_condition(id_: str, sample: HealthSample, summary: ApplySummary, *, 
     )
     if reason in (Reason.CONTAINER_ENDED, Reason.PORT_TAKEN, Reason.UNHEALTHY) and id_ in summary.revertible:
         reason = Reason.STARTING  # the rollback ends this wait, which can outlast the reason's grace period
-    severity = Severity.FAILED if timed_out and reason not in IN_PROGRESS_REASONS else Severity.WAITING
+    severity = Severity.FAILED if timed_out and not reason.has(Trait.BACKGROUND) else Severity.WAITING
     return Condition(id_, reason, f"{prefix}{message}", severity, since).quoting(health.output)
 
 

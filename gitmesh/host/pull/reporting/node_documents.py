@@ -8,7 +8,7 @@ from typing import TypeVar
 from gitmesh import __version__
 from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.codec import DecodeError, decode, encode
-from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.condition import Condition
 from gitmesh.core.model.confirmation import Confirmations
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.image_check import ImageFinding
@@ -18,6 +18,7 @@ from gitmesh.core.model.node_warning import NodeWarning
 from gitmesh.core.model.restarts import RestartTally
 from gitmesh.core.model.rotation import Phase
 from gitmesh.core.model.service_outcomes import ConfigOutcome
+from gitmesh.core.model.trait import Trait
 from gitmesh.core.model.transfer import TransferProgress
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.outbox import Outbox, SentDocument, mailbox_ref
@@ -147,7 +148,7 @@ def _report_content(
     newest: VerifiedBundle, bundle: OpenedBundle | None, result: PullResult, outbox: Outbox
 ) -> Json:
     failed = any(each.result == FAILED for each in result.outcomes) or any(
-        each.reason in (Reason.ROLLED_BACK, Reason.RELEASE_FAILED) for each in result.conditions
+        each.reason.has(Trait.REJECTED) for each in result.conditions
     )
     warnings = result.warnings.warnings if result.warnings else ()
     return {

@@ -9,15 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from gitmesh.core.model.condition import BACKUP_REASONS, IN_PROGRESS_REASONS, Condition, Reason, Severity
+from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration
 from gitmesh.core.model.frozen_text import parse_pause
 from gitmesh.core.model.ids import assignment_of
+from gitmesh.core.model.trait import Trait
 from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.pull.reporting.conditions import PullFinding
 from gitmesh.trust.documents import ApplyFailure, AssignmentNote, ReportedWait, Rollout, RunState
 
-_UNREACHABLE = (Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE)
 _WAIT_TEXTS = {
     Reason.AWAITS_BACKUP: ("a backup", "its upgrade"),
     Reason.AWAITS_IMAGE: ("its registry", "its image"),
@@ -25,7 +25,6 @@ _WAIT_TEXTS = {
     Reason.AWAITS_JOB: ("a job", "its start"),
 }
 """The `on` and `requirement` texts of the wait for each reason."""
-_NO_FAILURE = (*_UNREACHABLE, *IN_PROGRESS_REASONS, Reason.ASSIGNMENT_PAUSED, Reason.TUNNEL_SILENT)
 _LISTED_ELSEWHERE = (Reason.VAULT_FAILED, Reason.PULL_FAILED)
 """Reasons whose errors are listed under a different subject than their condition."""
 _DRIFT_REPORT_SECONDS = 86400
@@ -53,7 +52,7 @@ def waiting_entries(
             yield ReportedWait(each.subject, on, "its start", each.since)
         # An edge that cannot reach one site still works.
         elif (
-            each.reason in _UNREACHABLE
+            each.reason.has(Trait.UNREACHABLE)
             and declaration
             and each.on in declaration.assignments[each.subject].needs
         ):
@@ -69,7 +68,8 @@ def failed_entries(found: Iterable[PullFinding], conditions: Iterable[Condition]
         for each in conditions
         if each.severity is Severity.FAILED
         and each.subject not in listed
-        and each.reason not in (*_NO_FAILURE, *_LISTED_ELSEWHERE, *BACKUP_REASONS)
+        and not each.reason.has(Trait.UNREACHABLE | Trait.BACKGROUND | Trait.BACKUP)
+        and each.reason not in (Reason.ASSIGNMENT_PAUSED, Reason.TUNNEL_SILENT, *_LISTED_ELSEWHERE)
     ]
 
 

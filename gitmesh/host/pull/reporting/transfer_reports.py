@@ -21,8 +21,6 @@ from gitmesh.host.pull.reporting.conditions import PullFinding
 from gitmesh.repo.git.transport import RepoError, fetch, init_bare
 from gitmesh.trust.documents import FormerConsumer
 
-TRANSFER_REASONS = (Reason.TRANSFERRING, Reason.TRANSFER_FAILED)
-
 
 class TransferObstacle(Struct, frozen=True):
     """Why the last pull found that the cut-over must not begin; empty if it may."""

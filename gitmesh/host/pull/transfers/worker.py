@@ -23,6 +23,7 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.condition import Condition, with_start_times
 from gitmesh.core.model.controller_job import CONTROLLER_UNITS
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.trait import Trait
 from gitmesh.core.model.transfer import Offer, Storage, TransferProgress
 from gitmesh.core.model.transfer import TransferPhase as Phase
 from gitmesh.fsops import RootDir, exclusive_lock
@@ -55,7 +56,6 @@ from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.reporting.node_documents import last_reported
 from gitmesh.host.pull.reporting.send import Sender
 from gitmesh.host.pull.reporting.transfer_reports import (
-    TRANSFER_REASONS,
     TransferObstacle,
     fetch_progress,
     reported_progress,
@@ -492,7 +492,7 @@ class _TransferWorker:
             return
         before = last_reported(load_outbox(self._root), node.name, "conditions", Condition)
         found = with_start_times((each.condition for each in transfer_findings(node)), before, node.now)
-        others = (each for each in before if each.reason not in TRANSFER_REASONS)
+        others = (each for each in before if not each.reason.has(Trait.TRANSFER))
         if self._own.phase not in FINAL:  # otherwise the pull that starts the application replaces them
             content["conditions"] = encode(tuple(dict.fromkeys((*others, *found))))
         content["transfers"] = encode(reported_progress(node, is_paused=bool(content.get("paused"))))
