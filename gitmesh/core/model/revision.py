@@ -20,6 +20,7 @@ from msgspec import Struct, field
 from gitmesh.core.model.backup import is_backup_password
 from gitmesh.core.model.declaration import MESH_MODULE
 from gitmesh.core.model.http_service import HTTP_SERVICE
+from gitmesh.core.model.identity import dns_label
 from gitmesh.core.model.ids import assignment_of, module_of
 from gitmesh.core.model.mesh import Json
 
@@ -50,6 +51,30 @@ class RevisionPart(StrEnum):
     PROVIDERS = "providers"
     """Only the provider's side of a request: which assignment it is, and the values that it serves."""
     TRANSFERS = "transfers"
+
+
+class ConsumerFiles(Struct, frozen=True):
+    """Digests of a provider's per-consumer `files` by unit and path, and of its `consumers` by identity.
+
+    No published document has the files' templates, so an edit of one shows only in what it has produced.
+    """
+
+    files: Mapping[str, str] = field(default_factory=dict)
+    consumers: Mapping[str, str] = field(default_factory=dict)
+
+    def __or__(self, other: ConsumerFiles) -> ConsumerFiles:
+        return ConsumerFiles({**self.files, **other.files}, {**self.consumers, **other.consumers})
+
+    def has_other_template(self, old: ConsumerFiles) -> bool:
+        """Return whether a file differs although its consumer has not changed."""
+        changed = _differing_keys(old.consumers, self.consumers)
+        identities = sorted({*old.consumers, *self.consumers}, key=lambda each: (-len(each), each))
+        for path in _differing_keys(old.files, self.files):
+            name = dns_label(path.rpartition("/")[2])
+            owner = next((each for each in identities if dns_label(each) in name), None)
+            if not changed or (owner and owner not in changed):
+                return True
+        return False
 
 
 class CopyRevision(Struct, frozen=True):
@@ -85,14 +110,18 @@ class Revision(Struct):
     providers: dict[str, tuple[str, str]] = field(default_factory=dict)
     """The provider's ID, and a digest of what it serves."""
     transfers: set[str] = field(default_factory=set)
+    consumer_files: ConsumerFiles = field(default_factory=ConsumerFiles)
+    """These are in no copy's digest, because a new consumer is no change of its provider."""
     declares_connections: bool = False
 
     def changes_since(self, old: Revision) -> frozenset[RevisionPart]:
         """Return the altered parts. A secret comes and goes with another part, and a transfer just ends."""
         copies, secrets = self.copies.keys() & old.copies.keys(), self.secrets.keys() & old.secrets.keys()
         digest = attrgetter("digest" if old.declares_connections else "without_connections")
+        has_other_spec = any(digest(self.copies[id_]) != digest(old.copies[id_]) for id_ in copies)
+        has_other_template = bool(copies) and self.consumer_files.has_other_template(old.consumer_files)
         is_altered = {
-            RevisionPart.CONFIG: any(digest(self.copies[id_]) != digest(old.copies[id_]) for id_ in copies),
+            RevisionPart.CONFIG: has_other_spec or has_other_template,
             RevisionPart.COPIES: self.copies.keys() != old.copies.keys(),
             RevisionPart.SECRETS: any(self.secrets[id_] != old.secrets[id_] for id_ in secrets),
             RevisionPart.HOSTS: self.hosts != old.hosts,
@@ -155,7 +184,10 @@ def read_revisions(files: Mapping[str, bytes]) -> dict[str, Revision]:
     secrets: dict[str, _Secret] = {}
     for path, document in documents.items():
         for provider in document.assignments.keys() - replicas:
-            _add_requests(revisions, provider, bytes(document.assignments[provider]))
+            spec = bytes(document.assignments[provider])
+            _add_requests(revisions, provider, spec)
+            if provider in revisions:
+                revisions[provider].consumer_files |= _decode_consumer_files(spec)
         secrets |= document.secrets if path.split("/")[2].startswith("slice") else {}
     _add_secrets(revisions, secrets)
     return revisions
@@ -217,6 +249,30 @@ def _read_copy(blob: bytes) -> CopyRevision | None:
     return None
 
 
+def read_consumer_files(spec: Json) -> ConsumerFiles:
+    """Return the per-consumer files of an encoded `AssignmentSpec`, or of its share in a document's part."""
+    jobs = {f"{name}.job": each["spec"] for name, each in spec.get("jobs", {}).items()}
+    is_part = "as" not in spec  # it has only such files, and does not repeat their folders
+    files = {
+        f"{name}:{path}": _digest(file)
+        for name, unit in (spec.get("containers", {}) | jobs).items()
+        for path, file in unit.get("files", {}).items()
+        if is_part or path.rpartition("/")[0] in unit.get("folders", ())
+    }
+    requests: dict[str, list[Json]] = {}
+    for provision in spec.get("provides", {}).values():
+        for each in provision.get("consumers", ()):
+            requests.setdefault(str(each["as"]), []).append(each)
+    return ConsumerFiles(files, {identity: _digest(each) for identity, each in requests.items()})
+
+
+@lru_cache(maxsize=4096)
+def _decode_consumer_files(blob: bytes) -> ConsumerFiles:
+    with suppress(*_MALFORMED):
+        return read_consumer_files(msgspec.json.decode(blob))
+    return ConsumerFiles()
+
+
 @lru_cache(maxsize=4096)
 def _read_consumers(blob: bytes) -> list[tuple[str, str, str, Json]]:
     """Return each consumer's requirement, the digests of its request and served values, and its hosts."""
@@ -248,6 +304,10 @@ def _with_own_files(container: Json) -> Json:
     return container | {
         "files": {path: files[path] for path in files if path.rpartition("/")[0] not in folders}
     }
+
+
+def _differing_keys(old: Mapping[str, str], new: Mapping[str, str]) -> set[str]:
+    return {key for key, _ in old.items() ^ new.items()}
 
 
 def _without(value: Json, keys: Container[str]) -> dict[str, Json]:

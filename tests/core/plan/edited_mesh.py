@@ -39,11 +39,15 @@ def resolved(documents, record):
 
 def plan_between(given, *edits):
     """Return the plan from the deployed mesh with the edit `given` to the mesh with all edits."""
+    return plan_mesh(*resolve_sides(given, *edits))
+
+
+def resolve_sides(given, *edits):
     before = after = merged(MESH, given)
     for edit in edits:
         after = merged(after, edit)
     old = resolved(before, resolved(before, EMPTY).record)
-    return plan_mesh(old, resolved(after, old.record))
+    return old, resolved(after, old.record)
 
 
 def store_url(template):

@@ -44,6 +44,10 @@ def combined(first, second):
 
 
 def plan_edit(section, key, edit):
+    return plan_between(*patches_of(section, key, edit))
+
+
+def patches_of(section, key, edit):
     place = edit.get("at", SECTIONS[section]["in"])
     path = [*place]
     for word in key.split("."):
@@ -51,4 +55,4 @@ def plan_edit(section, key, edit):
     given = edit.get("files", {})
     if "given" in edit:
         given = combined(given, nested(place, edit["given"]))
-    return plan_between(given, nested(place, edit.get("also", {})), nested(path, edit["to"]))
+    return given, nested(place, edit.get("also", {})), nested(path, edit["to"])

@@ -7,7 +7,14 @@ import json
 import pytest
 
 from gitmesh.app.status.mesh_status import collect_status
-from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, FileSpec, JobSpec
+from gitmesh.core.model.declaration import (
+    AssignmentSpec,
+    ConsumerSpec,
+    ContainerSpec,
+    FileSpec,
+    JobSpec,
+    ProvisionSpec,
+)
 from gitmesh.core.model.health import Health, HealthState
 from gitmesh.core.model.service_outcomes import ConfigResult
 from gitmesh.host.apply import outcome_log
@@ -134,7 +141,12 @@ def test_consumers_and_releases_add_no_outcomes_to_their_providers():
         files = {path: FileSpec("text", "0:0", "0444", text)}
         container = ContainerSpec("image", files=files, folders=("/etc/consumers",))
         job = JobSpec("daily", "like", "main", container)
-        return AssignmentSpec("provider", containers={"main": container}, jobs={"clean": job})
+        names = [path.removeprefix("/etc/consumers/")] if path.startswith("/etc/consumers/") else []
+        consumers = tuple(ConsumerSpec(f"{each}@athens.store", each, "athens", "") for each in names)
+        provides = {"store": ProvisionSpec(consumers=consumers)}
+        return AssignmentSpec(
+            "provider", containers={"main": container}, jobs={"clean": job}, provides=provides
+        )
 
     log = []
     changes = ("/etc/consumers/web", "/etc/consumers/shop", "/opt/mesh/deployed", "/etc/own.conf")
