@@ -99,7 +99,7 @@ def running(world: World, kind: type[ReleasedMesh] = ReleasedMesh) -> Iterator[R
         yield house
 
 
-def run_upgrade(house: ReleasedMesh, *, deploys: bool = True) -> dict[str, object]:
+def run_upgrade(house: ReleasedMesh, *options: str, deploys: bool = True) -> dict[str, object]:
     """Run `gitmesh upgrade`, with a pull in place of each installation. Return its JSON result."""
 
     def deploy(*_: object) -> Outcome:
@@ -109,7 +109,7 @@ def run_upgrade(house: ReleasedMesh, *, deploys: bool = True) -> dict[str, objec
 
     with _installing_by_pulls(house) as patch:
         patch.setattr("gitmesh.app.upgrade.run._deploy", deploy)
-        return json.loads(house.run("upgrade", "--yes", "--format=json").splitlines()[-1])
+        return json.loads(house.run("upgrade", "--yes", "--format=json", *options).splitlines()[-1])
 
 
 def attempt_upgrade(house: ReleasedMesh) -> dict[str, object]:

@@ -13,6 +13,7 @@ from gitmesh import __version__
 from gitmesh.app.edits.move import move_assignment
 from gitmesh.app.nodes.install import Survey
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.converted_files import upgrade_changes
 from gitmesh.app.workspace.old_mesh import UpgradeNeededError, require_permitted_edit
 from gitmesh.core.model.format_versions import FORMAT
 from gitmesh.core.model.ids import node_of
@@ -125,6 +126,26 @@ def test_operators_sign_only_renewals_and_the_upgrade(tmp_path: Path) -> None:
         assert reviewer.fetch_agenda().refused.command == UPGRADE
         run_upgrade(house, deploys=False)
         assert reviewer.fetch_agenda().newest.resolution.mesh.nodes["athens"].state == "revoked"
+
+
+def test_upgrade_plans_the_changes_that_it_deploys_too(tmp_path: Path) -> None:
+    house = without_database(HOST_JOB, tmp_path)
+    house.world.write("README.md", "Notes\n")
+    house.world.commit_push()
+    assert run_upgrade(house, "--dry-run")["pending"] == []
+    house.world.edit("modules/web/module.yaml", ["containers", "app", "env"], {"WORKERS": "2"})
+    house.world.commit_push()
+    assert run_upgrade(house, "--dry-run")["pending"] == ["web@athens"]
+
+
+def test_raising_the_release_by_hand_is_refused_if_values_would_change(tmp_path: Path) -> None:
+    house = without_database(PREVIOUS, tmp_path, HERE)
+    converted = upgrade_changes(open_mesh(house.world.mesh))
+    house.world.edit("mesh.yaml", ["gitmesh"], __version__)
+    assert refusal_codes(house) == ["release-needed"]
+    for path, blob in converted.items():
+        house.world.write(path, blob.decode())
+    assert refusal_codes(house) == []
 
 
 def test_mesh_of_the_previous_release_takes_an_edit(tmp_path: Path) -> None:

@@ -67,7 +67,7 @@ def test_upgrade_releases_no_stage_and_the_rollout_then_continues(tmp_path: Path
         return [b"WORKERS" in each.read_bytes() for each in files]
 
     containers = house.containers()
-    run_upgrade(house)
+    assert run_upgrade(house)["pending"] == ["api@sparta", "web@sparta"]
     assert workers_on_sparta() == [False, False] and house.containers() == containers
     assert signed(world, DocumentKind.DEPLOY)["rollout"]["stages"].keys() == {"api", "web"}
 

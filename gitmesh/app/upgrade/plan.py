@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
@@ -22,10 +22,13 @@ from gitmesh.app.upgrade.nodes import InspectedNode, NodeHealth, Readiness, fetc
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.converted_files import upgrade_changes
+from gitmesh.app.workspace.deploy_files import deploy_files
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.refusal import Refusal
+from gitmesh.core.model.revision import altered_revisions, read_revisions
 from gitmesh.repo.conversions.old_meshes import RETIRED_FILES
 from gitmesh.text.safe import safe
 
@@ -37,7 +40,8 @@ _CENTRAL_SEATS = ("mesh-vault", "mesh-git", "mesh-controller")
 class UpgradePlan(Struct, frozen=True):
     """The `nodes` in upgrade order, and the `files` to commit once all of them are ready.
 
-    `refusals` are what the new format would refuse.
+    `refusals` are what the new format would refuse. `pending` are the services whose earlier changes are
+    not deployed yet, and would be with the upgrade.
     """
 
     checkout: Checkout
@@ -45,6 +49,7 @@ class UpgradePlan(Struct, frozen=True):
     is_whole_mesh: bool
     files: list[str]
     refusals: tuple[Refusal, ...] = ()
+    pending: Sequence[str] = ()
 
     @property
     def has_changes(self) -> bool:
@@ -76,12 +81,12 @@ def plan_upgrade(
     if base is None:
         clone.fetch()
     checkout = open_main(clone, base.commit if base else "origin/main")
-    files, refusals = [], tuple[Refusal, ...]()
+    changes: dict[str, bytes | None] = {}
+    refusals: tuple[Refusal, ...] = ()
     if not names:
         changes, refusals = release_changes(checkout)
         if base:  # refuse uncommitted edits before any node changes
             require_separable(base, MeshChange(COMMIT_TITLE, changes))
-        files = sorted(changes)
     for name in names:
         if name not in checkout.mesh.nodes and (services := matching_ids(name, checkout.mesh.assignments)):
             raise UsageError(
@@ -103,7 +108,19 @@ def plan_upgrade(
         for each in health.conditions:
             if each.severity.needs_attention:
                 warn(safe(f"warning: existing problem: {each.subject} {each.message}"))
-    return UpgradePlan(checkout, nodes, not names, files, refusals)
+    pending = [] if names or refusals else _pending_services(checkout, health_by_node)
+    return UpgradePlan(checkout, nodes, not names, sorted(changes), refusals=refusals, pending=pending)
+
+
+def _pending_services(main: Checkout, health_by_node: Mapping[str, NodeHealth]) -> list[str]:
+    """Return the services that a rollout holds back, or that main has changed since the deployment."""
+    conditions = (each for health in health_by_node.values() for each in health.conditions)
+    pending = {each.subject for each in conditions if each.reason is Reason.AWAITS_ROLLOUT}
+    if (commit := main.deployed_commit()) not in (None, main.commit):
+        old = deploy_files(open_mesh(main.folder, commit, like=main))
+        new = deploy_files(main.with_files(upgrade_changes(main)))
+        pending.update(altered_revisions(read_revisions(old), read_revisions(new)))
+    return sorted(pending)
 
 
 def open_main(clone: OperatorClone, revision: str) -> Checkout:

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from msgspec.structs import replace
+
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
+from gitmesh.core.model.format_versions import awaits_upgrade
+from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.repo.conversions.old_meshes import MeshFiles, is_maintenance, upgrade_refusal
 from gitmesh.repo.conversions.releases import is_old_mesh
@@ -33,13 +37,26 @@ def require_permitted_edit(checkout: Checkout, changes: Mapping[str, bytes | Non
 
 
 def old_mesh_refusals(checkout: Checkout) -> tuple[Refusal, ...]:
-    """Refuse what the checkout changes in origin's main, if an old mesh does not take it."""
-    if not _is_old(checkout):
+    """Refuse what the checkout changes in origin's main, if that needs `gitmesh upgrade`."""
+    record = checkout.record
+    is_raised = (
+        record != EMPTY and awaits_upgrade(record.gitmesh) and not awaits_upgrade(checkout.mesh.gitmesh)
+    )
+    if not (is_raised or _is_old(checkout)):
         return ()
     fork = git_output(checkout.folder, "merge-base", checkout.commit or "HEAD", "origin/main")
     base = (None if checkout.on_branch else fork) or checkout.deployed_commit()
     before = open_mesh(checkout.folder, base, like=checkout)
-    return (upgrade_refusal(checkout.mesh),) if _needs_upgrade(before, checkout) else ()
+    is_refused = _skips_conversion(before, checkout) or _needs_upgrade(before, checkout)
+    return (upgrade_refusal(before.mesh if is_raised else checkout.mesh),) if is_refused else ()
+
+
+def _skips_conversion(before: Checkout, after: Checkout) -> bool:
+    """Return whether the change raises the release, but leaves files that would then mean something else."""
+    from gitmesh.app.workspace.converted_files import convert_files  # imported late: old meshes are rare
+
+    as_before = replace(after, mesh=replace(after.mesh, gitmesh=before.mesh.gitmesh))
+    return not awaits_upgrade(after.mesh.gitmesh) and bool(convert_files(as_before))
 
 
 def _is_old(checkout: Checkout) -> bool:

@@ -39,6 +39,9 @@ def describe_plan(plan: UpgradePlan) -> Iterator[str]:
         yield from render(plan.refusals, plan.checkout.files, colour=False, effect=effect).splitlines()
     if plan.files:
         yield f"Once all nodes are ready, commit {join_with_and(plan.files)}."
+    if plan.pending:
+        yield "These services have changes that are not deployed yet, which the deployment can restart:"
+        yield from (f"  {id_}" for id_ in plan.pending)
     if "mesh.yaml" in plan.files:
         yield ""
         yield "First upgrade every other machine that runs gitmesh, above all the one that sends alerts with"
@@ -99,6 +102,7 @@ def as_json(plan: UpgradePlan, result: UpgradeResult) -> dict[str, object]:
         "formats": result.formats or FIRST_RELEASE,
         "nodes": nodes,
         "files": plan.files,
+        "pending": list(plan.pending),
         "refusals": refused_result(plan.refusals, plan.checkout.files)["refusals"],
         "pull_request": to_builtins(result.pull_request),
     }
