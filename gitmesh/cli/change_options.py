@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Mapping
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import wraps
 from typing import Any
 
@@ -11,10 +13,13 @@ import click
 from click.core import ParameterSource
 
 from gitmesh.app.log import if_interrupted
+from gitmesh.app.publish.stranded_branches import recording_stranded_branches
 from gitmesh.cli.options import SHOWS_COMMANDS, Command, format_option, repo_option
 from gitmesh.cli.output.given_options import META_KEY, ChangeOptions, change_options
 
 _ALWAYS_DEPLOYS = "this command waits for its own deployment, so it cannot leave its change uncommitted"
+_PROPOSED_EXIT_CODES = (0, 75)
+"""The codes from which a script concludes that a pull request awaits its merge."""
 
 SHARED_HELP = {
     "sync": "Commit, push and wait for the deployment, or only edit the files. If main is protected, --sync "
@@ -126,6 +131,20 @@ def _declare(
         meta = click.get_current_context().meta
         meta[META_KEY], meta[SHOWS_COMMANDS] = ChangeOptions(**shared), shared["verbose"]
         wanted = inspect.signature(command).parameters
-        run(command, arguments | {name: value for name, value in shared.items() if name in wanted})
+        with _requiring_pull_request():
+            run(command, arguments | {name: value for name, value in shared.items() if name in wanted})
 
     return with_options
+
+
+@contextmanager
+def _requiring_pull_request() -> Iterator[None]:
+    """Exit with 1 if the block was to open a pull request, and has only pushed its branch."""
+    with recording_stranded_branches() as stranded:
+        try:
+            yield
+        except SystemExit as ended:
+            if not (stranded and change_options().pr and ended.code in _PROPOSED_EXIT_CODES):
+                raise
+    if stranded and change_options().pr:
+        sys.exit(1)

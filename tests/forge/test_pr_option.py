@@ -129,11 +129,29 @@ def test_repeating_continues_after_a_failed_push_and_an_expired_token(
     run_with_pr(clone, SET, code=1)
     git(clone, "config", "--unset", "remote.origin.pushurl")
     monkeypatch.setattr("gitmesh.forge.connect.find_token", lambda *_: "expired")
-    manual = run_with_pr(clone, SET)
+    manual = run_with_pr(clone, SET, code=1)
     assert manual["problem"]
     assert manual["url"].endswith(f"/compare/main...{manual['branch']}")
     monkeypatch.setattr("gitmesh.forge.connect.find_token", lambda *_: TOKEN)
     assert run_with_pr(clone, SET)["problem"] is None
+
+
+@pytest.mark.parametrize("command", [f"{SET} --sync", "sync --commit"])
+def test_every_way_to_propose_fails_without_a_pull_request(
+    clone: Path, command: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gitmesh.forge.connect.find_token", lambda *_: "expired")
+    assert CliRunner().invoke(cli, [*SET.split(), f"--repo={clone}"]).exit_code == 0
+    assert run_with_pr(clone, command, code=1)["problem"]
+
+
+@pytest.mark.parametrize(("reply", "code"), [("", 0), ("https://git.example.org/acme/mesh/pull/new/x", 1)])
+def test_without_a_forge_only_a_host_with_pull_requests_fails(tmp_path: Path, reply: str, code: int) -> None:
+    commit(write_mesh(tmp_path / "seed"))
+    git(tmp_path, "clone", "-q", "--bare", "seed", "origin")
+    git(tmp_path, "clone", "-q", "origin", "clone")
+    write_script(tmp_path / "origin/hooks/post-receive", f"echo {reply}")
+    assert run_with_pr(tmp_path / "clone", SET, code)["problem"]
 
 
 def test_a_forge_inside_the_mesh_is_recognised(tmp_path: Path) -> None:

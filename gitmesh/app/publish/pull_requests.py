@@ -14,6 +14,7 @@ from msgspec import Struct
 from gitmesh.app.errors import CommandError
 from gitmesh.app.publish.committed_change import CommittedChange, Recogniser
 from gitmesh.app.publish.labels import with_label
+from gitmesh.app.publish.stranded_branches import record_stranded_branch
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
@@ -53,6 +54,8 @@ def ensure_pull_request(
     """
     location = reviewed_forge(folder)
     if location is None:
+        if link:  # otherwise, the git host may have no pull requests, and the branch is all it can take
+            record_stranded_branch(branch)
         return PushedBranch(branch, link, "mesh.yaml on origin's main has no `forge` key")
     from gitmesh.forge.client import ForgeError
     from gitmesh.forge.connect import FORGES, normalise_url, open_forge
@@ -68,6 +71,7 @@ def ensure_pull_request(
             request = forge.open_pull_request(branch, title, body)
         return PushedBranch(branch, request.url)
     except ForgeError as error:
+        record_stranded_branch(branch)
         return PushedBranch(branch, link, error.message)
 
 

@@ -370,7 +370,7 @@ def test_a_release_replaces_a_pull_request_only_with_its_own_and_for_the_same_se
     with monkeypatch.context() as patch:
         patch.setenv("GIT_COMMITTER_DATE", "2026-02-01T00:00:00Z")
         patch.setattr(forge, "write", Mock(side_effect=ValueError("no permission")))
-        stranded = propose_again("shop@athens", code=75)
+        stranded = propose_again("shop@athens", code=1)
     assert team.branches().keys() == {"main", first, sparta, stranded}
     last = propose_again("shop@athens")
     assert team.branches().keys() == {"main", last, sparta, stranded} and not released_services(team)

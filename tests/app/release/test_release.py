@@ -417,7 +417,7 @@ def forge(shop, tmp_path, monkeypatch):
 def test_pr_succeeds_only_with_an_open_pull_request(shop, forge, monkeypatch):
     deployed = image_on_main(shop)
     edit_application("two")
-    stranded = release("shop", *WEB, "--pr", code=75)["pull_request"]
+    stranded = release("shop", *WEB, "--pr", code=1)["pull_request"]
     assert stranded["problem"]
     monkeypatch.setenv("GITMESH_FORGE_TOKEN", "job-token")
     proposed = release("shop", *WEB, "--pr")["pull_request"]
