@@ -6,7 +6,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from gitmesh.app.checks.edited_tags import edited_tag_warnings
+from gitmesh.app.checks.edited_tags import edited_tag_refusals, edited_tag_warnings
 from gitmesh.app.checks.git_hints import gitignore_warnings, irreversible_refusals, with_history
 from gitmesh.app.checks.mesh_warnings import mesh_warnings
 from gitmesh.app.checks.plaintext_passwords import plaintext_password_warnings, unused_declaration_warnings
@@ -40,15 +40,18 @@ class CheckedMesh(Struct, frozen=True):
         return found + plaintext_password_warnings(self.checkout.mesh)
 
 
-def check_checkout(checkout: Checkout, *, signs_root: bool = False) -> CheckedMesh:
+def check_checkout(checkout: Checkout, *, signs_root: bool = False, only_plans: bool = False) -> CheckedMesh:
     """Resolve a checkout, and add the fixes that git history suggests to its refusals.
 
     `signs_root` skips the comparison with the deployed keys, for a draft that still lacks its trust root.
+    A caller that `only_plans` shows what an edited tag would do, and warns about it.
     """
     resolution, refusals = checkout.resolve()
     refusals = old_mesh_refusals(checkout) or refusals
     if not (refusals or signs_root):
         refusals = irreversible_refusals(checkout, merged=bool(checkout.on_branch))
+    if not (refusals or only_plans):
+        refusals = edited_tag_refusals(checkout)
     if not refusals and may_be_oversized(resolution, checkout.files):
         from gitmesh.deploy.oversized import size_refusals  # imported late: it loads the builders
 

@@ -7,18 +7,31 @@ so `gitmesh image` lists a later tag under the module's `exceptions` once the re
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from pathlib import Path
 
+from msgspec import Struct
+
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.local_git import git_output
 from gitmesh.core.definition.checker import module_refusal
 from gitmesh.core.model.image_overrides import pin_of
 from gitmesh.core.model.image_versions import confirmation_key, repository, tag_of
-from gitmesh.core.model.refusal import Code, Fix, Refusal
+from gitmesh.core.model.mesh import Container, Module
+from gitmesh.core.model.refusal import Code, Fix, Refusal, sort_refusals
 from gitmesh.repo.git.log import added_lines
 
 _DEFINITIONS = ("modules/*.yaml", "catalogue/*.yaml")
 _MODULE_FOLDER = re.compile(r"(?:catalogue/[^/]+/)?modules/([^/]+)/")
 _PINNED_IMAGE = re.compile(r"(?<![\w./:-])[\w./:-]+:[\w.-]+@sha256:[0-9a-f]{64}")
+
+
+class EditedTag(Struct, frozen=True):
+    """A container whose digest still selects the image of the `earlier` tag."""
+
+    module: Module
+    container: Container
+    earlier: str
 
 
 class TagHistory:
@@ -59,16 +72,56 @@ def describe_edited_tag(image: str, earlier: str) -> str:
 
 def edited_tag_warnings(checkout: Checkout) -> list[Refusal]:
     """Return a warning for each edited tag in an assigned module, whether or not the edit is deployed."""
-    mesh, history = checkout.mesh, TagHistory(checkout.folder, checkout.commit or "HEAD")
+    return _as_refusals(_edited_tags(checkout, _assigned_images(checkout)))
+
+
+def edited_tag_refusals(checkout: Checkout) -> tuple[Refusal, ...]:
+    return sort_refusals(_as_refusals(newly_edited_tags(checkout)))
+
+
+def newly_edited_tags(checkout: Checkout) -> list[EditedTag]:
+    """Return the edited tags of the mesh's own modules that no deployment has had.
+
+    The others must not block an upgrade, an unrelated change or a rollback.
+    """
+    folder = checkout.folder
+    base = checkout.deployed_commit() or "origin/main"
+    if not git_output(folder, "rev-parse", "--verify", f"{base}^{{commit}}"):
+        base = "HEAD"
+    # Most changes have no new image, and need not wait for a search of the history.
+    deployed = git_output(folder, "grep", "--no-color", "-h", "-F", "@sha256:", base, "--", "modules") or ""
+    own = (each for each in _assigned_images(checkout) if each[1].place("image").file.startswith("modules/"))
+    edited = _edited_tags(checkout, [each for each in own if f":{pin_of(each[1].image)}" not in deployed])
+    if not edited:
+        return []
+    history = TagHistory(folder, base)
+    return [each for each in edited if not history.has_pinned(each.module.name, each.container.image)]
+
+
+def _assigned_images(checkout: Checkout) -> list[tuple[Module, Container]]:
+    mesh = checkout.mesh
+    names = sorted({each.source_module for each in mesh.assignments.values()} & mesh.modules.keys())
+    return [(mesh.modules[name], each) for name in names for each in mesh.modules[name].runs if each.image]
+
+
+def _edited_tags(checkout: Checkout, images: Sequence[tuple[Module, Container]]) -> list[EditedTag]:
+    if not images:
+        return []
+    history = TagHistory(checkout.folder, checkout.commit or "HEAD")
+    return [
+        EditedTag(module, container, earlier)
+        for module, container in images
+        if (earlier := history.earlier_tag(module.name, container.image))
+        and confirmation_key(container.image) not in module.exceptions
+    ]
+
+
+def _as_refusals(edited: Sequence[EditedTag]) -> list[Refusal]:
+    """Return one refusal for each edited line, whose image several containers may inherit."""
     found = {}
-    for name in {each.source_module for each in mesh.assignments.values()}:
-        module = mesh.modules[name]
-        for container in module.runs:
-            earlier = container.image and history.earlier_tag(name, container.image)
-            if not earlier or confirmation_key(container.image) in module.exceptions:
-                continue
-            at = container.place("image").of_value()
-            message = describe_edited_tag(container.image, earlier)
-            fix = Fix("pin the digest of the new tag", f"gitmesh image pin {name}")
-            found[at] = module_refusal(module, Code.IMAGE_DIFFERS, message, at, fix)
+    for each in edited:
+        at = each.container.place("image").of_value()
+        message = describe_edited_tag(each.container.image, each.earlier)
+        fix = Fix("pin the digest of the new tag", f"gitmesh image pin {each.module.name}")
+        found[at] = module_refusal(each.module, Code.IMAGE_DIFFERS, message, at, fix)
     return list(found.values())

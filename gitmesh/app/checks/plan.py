@@ -131,7 +131,7 @@ def compare_checkouts(
     # Resolve head with base's allocations, or it could allocate the same port again.
     new = replace(new, record=before.record)
     on_progress("resolving head")
-    checked = check_checkout(new)
+    checked = check_checkout(new, only_plans=True)
     if checked.refusals:
         raise UnresolvedCommitError("head", new, checked.refusals)
     after = checked.resolution

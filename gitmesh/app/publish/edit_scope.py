@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.app.checks.git_hints import mesh_files_among
 from gitmesh.app.edits.allowances import clear_spent_allowances
-from gitmesh.app.edits.save_edits import WriteLog
+from gitmesh.app.edits.save_edits import Changes, WriteLog
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.publish.base import Base, prepare_clone
@@ -17,7 +18,7 @@ from gitmesh.app.publish.last_edit import uncommitted_edit
 from gitmesh.app.publish.publisher import MeshChange, as_edit, files_on_disk, publish
 from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.publish.titles import describe_edits, describe_new_images
-from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.deploy_hints import COMMIT_AND_SYNC
 from gitmesh.app.workspace.local_git import committed_bytes
 from gitmesh.app.workspace.operator_clone import OperatorClone
@@ -34,6 +35,7 @@ _SERVICE_FOLDERS = (
     "spreads/",
     "values/",
     "modules/",
+    "contracts/",
     "handed/",
     f"purges.d/{PREVIEW_PURGE_PREFIX}",
 )
@@ -61,11 +63,17 @@ def check_separable(clone: OperatorClone, log: WriteLog, other_work: set[str]) -
 
 
 def publish_all_changes(
-    clone: OperatorClone, *, pull_request: bool = False
+    clone: OperatorClone, *, pull_request: bool = False, pin: Callable[[Checkout], Changes] = lambda _: {}
 ) -> tuple[list[str], PushedBranch | None]:
-    """Publish uncommitted mesh files and unpushed commits. Return their paths and the pull request."""
+    """Publish uncommitted mesh files and unpushed commits. Return their paths and the pull request.
+
+    `pin` returns the files that give edited tags their digests.
+    """
     base = prepare_clone(clone, with_commits=True, pull_request=pull_request)
     change = all_changes(base)
+    if change.files or clone.unpushed():
+        edited = open_mesh(clone.folder, base.commit).with_files(change.files)
+        change = replace(change, files={**change.files, **pin(edited)})
     committed = clone.changed_paths("origin/main...HEAD")
     for warning in check_files(base, change.files):
         warn(safe(warning))
@@ -151,6 +159,15 @@ def affected_services(clone: OperatorClone, paths: Collection[str], base: str = 
     affected = (id_ for id_ in concerned if id_ in awaited or module_of(id_) in replicated)
     names = sorted({module_of(id_) if module_of(id_) in replicated else id_ for id_ in affected})
     return EditScope(names, change.plan.only_serving)
+
+
+def unassigned_modules(clone: OperatorClone, paths: Collection[str]) -> list[str]:
+    """Return the modules among the published `paths` that no service runs."""
+    names = {path.split("/")[1] for path in paths if path.startswith("modules/")}
+    if not names:
+        return []
+    head = open_mesh(clone.folder, "HEAD")
+    return sorted(name for name in names & head.mesh.modules.keys() if not head.services_running(name))
 
 
 def _settings_at(clone: OperatorClone, commit: str) -> Json:

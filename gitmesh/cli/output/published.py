@@ -11,9 +11,15 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.log import if_interrupted
+from gitmesh.app.images.edited_tags import pin_edited_tags
+from gitmesh.app.log import if_interrupted, warn
 from gitmesh.app.publish.commit_check import CommitRefusedError
-from gitmesh.app.publish.edit_scope import EditScope, affected_services, publish_all_changes
+from gitmesh.app.publish.edit_scope import (
+    EditScope,
+    affected_services,
+    publish_all_changes,
+    unassigned_modules,
+)
 from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.waiting.pushed_change import main_before
 from gitmesh.app.workspace.checkout import open_settings
@@ -29,6 +35,7 @@ from gitmesh.text.safe import safe
 from gitmesh.text.wording import join_with_and
 
 _EXIT_AWAITS_MERGE = 75
+_LISTED_MODULES = 3
 _MAY_CONCERN_OTHERS = (Outcome.FAILED, Outcome.INCOMPLETE, Outcome.TIMED_OUT)
 
 
@@ -37,7 +44,7 @@ def publish_and_sync(repo: Path | None, form: str, names: Sequence[str], minutes
     if_interrupted("nothing was deployed")
     clone = OperatorClone(open_settings(repo).folder)
     try:
-        paths, proposal = publish_all_changes(clone, pull_request=change_options().pr)
+        paths, proposal = publish_all_changes(clone, pull_request=change_options().pr, pin=pin_edited_tags)
     except CommitRefusedError as error:
         exit_refused(error.checked.refusals, error.checked.checkout.files, form, "nothing is pushed")
     for path in paths:
@@ -47,6 +54,36 @@ def publish_and_sync(repo: Path | None, form: str, names: Sequence[str], minutes
         return replace(awaiting_merge(clone, proposal), exit_code=0) if proposal else unchanged
     if proposal:
         return awaiting_merge(clone, proposal)
+    synced = _sync_pushed(repo, clone, paths, form, names, minutes)
+    return synced if names else _naming_unassigned(synced, clone, paths)
+
+
+def _naming_unassigned(synced: SyncOutput, clone: OperatorClone, paths: Sequence[str]) -> SyncOutput:
+    """Name the pushed modules that run nowhere. If nothing else changes, the change is not deployed."""
+    if not (modules := unassigned_modules(clone, paths)):
+        return synced
+    remark = safe(
+        f"no service uses {join_with_and(modules, _LISTED_MODULES)}; try: gitmesh assign {modules[0]}@NODE"
+    )
+    if (
+        change_options().form == "text"
+        and synced.exit_code == 0
+        and _pushed_scope(clone, paths).names is None
+    ):
+        *problems, _ = synced.text.split("\n")
+        return replace(synced, text="\n".join([*problems, f"the change is on main, but {remark}"]))
+    warn(f"note: {remark}")
+    return synced
+
+
+def _sync_pushed(
+    repo: Path | None,
+    clone: OperatorClone,
+    paths: Sequence[str],
+    form: str,
+    names: Sequence[str],
+    minutes: int,
+) -> SyncOutput:
     if names or not paths:
         return sync.sync_with_progress(repo, names, minutes, pushed=bool(paths))
     if open_settings(repo).mesh.ask_to_deploy:

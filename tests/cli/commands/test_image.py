@@ -389,8 +389,8 @@ def test_ci_recipe_commits_the_exact_tag_once(mesh, registry, tmp_path):
 
 def test_second_tag_of_an_image_is_accepted_once_the_registry_confirms_it(mesh, registry):
     def is_reported():
-        warnings = json.loads(run("check", "--format", "json")).get("warnings", ())
-        return "image-differs" in [each["code"] for each in warnings]
+        refusals = json.loads(gitmesh("check", "--format", "json").stdout).get("refusals", ())
+        return "image-differs" in [each["code"] for each in refusals]
 
     digest, newer = registry.push("example/notes:2.4.1"), registry.push("example/notes:2.5")
     file = write_notes_module(mesh, f":latest@{digest}")
@@ -414,7 +414,7 @@ def test_override_that_edits_only_the_tag_of_a_catalogue_image_is_reported(mesh,
     commit(mesh)
     override = "modules/notes/module.override.yaml"
     write_mesh(mesh, {override: f"containers:\n  app:\n    image: example/notes:2.4.1@{old}\n"})
-    assert "image-differs" in run("check", "--format", "json")
+    assert "image-differs" in run("check", "--format", "json", code=3)
     run("image", "pin", "notes")
     assert new in (mesh / override).read_text()
     assert "image-differs" not in run("check", "--format", "json")

@@ -17,6 +17,9 @@ from gitmesh.app.status.published import fetch_with_reports
 from gitmesh.app.waiting import sync_rounds
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
+from gitmesh.cli.output.sync import SyncOutput
+from gitmesh.images.registry import RegistryError
+from gitmesh.images.update import ImageLine, ImageUpdate
 from tests.cli.mesh_setup import gitmesh
 from tests.deploy.fleet import ProcessRuntime, running_processes
 from tests.real import PROJECT
@@ -185,6 +188,70 @@ def test_clone_has_the_new_record_afterwards(mesh: World) -> None:
     assert git(mesh.mesh, "rev-parse", "origin/deploy") == git(mesh.bare, "rev-parse", "deploy")
 
 
+def edit_tag(world: World, tag: str, digit: str = "a") -> None:
+    image = f"docker.io/library/notes:{tag}@sha256:{digit * 64}"
+    world.edit("modules/notes/module.yaml", ["containers", "notes", "image"], image)
+
+
+def test_check_refuses_an_edited_tag_unless_it_has_been_deployed(mesh: World) -> None:
+    def check() -> int:
+        return gitmesh("check", "--repo", mesh.mesh).exit_code
+
+    edit_tag(mesh, "1.1")
+    assert check() == 3
+    mesh.commit_push()
+    assert check() == 3
+    mesh.deploy()
+    assert check() == 0
+    edit_tag(mesh, "1.2", "b")
+    mesh.commit_push()
+    mesh.deploy()
+    edit_tag(mesh, "1.1")  # as in a rollback
+    assert check() == 0
+
+
+@pytest.fixture
+def healthy_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    healthy = SyncOutput("the change is deployed and healthy", {"result": "healthy"}, 0)
+    monkeypatch.setattr("gitmesh.cli.output.sync.sync_with_progress", Mock(return_value=healthy))
+
+
+@pytest.mark.usefixtures("healthy_at_once")
+@pytest.mark.parametrize("digit", ["a", "b", None])
+def test_an_edited_tag_is_pinned_before_it_is_pushed(
+    mesh: World, digit: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def pin_image(line: ImageLine, _: object) -> ImageUpdate:
+        if digit is None:
+            raise RegistryError("no such tag")
+        return ImageUpdate(line, line.tag, f"sha256:{digit * 64}", remote=Mock())
+
+    monkeypatch.setattr("gitmesh.images.update.pin_image", pin_image)
+    monkeypatch.setattr("gitmesh.app.images.updates.why_unavailable", lambda _: "")
+    edit_tag(mesh, "1.1")
+    done = gitmesh("sync", "--commit", "--repo", mesh.mesh)
+    assert done.exit_code == (0 if digit else 3), done.output
+    pushed = git(mesh.bare, "show", "main:modules/notes/module.yaml")
+    assert (f"notes:1.1@sha256:{digit * 64}" if digit else "notes:1@") in pushed
+    assert ("exceptions" in pushed) == (digit == "a")
+    assert bool(git(mesh.mesh, "status", "--porcelain")) == (digit is None)
+
+
+@pytest.mark.usefixtures("healthy_at_once")
+@pytest.mark.parametrize("is_alone", [True, False])
+def test_a_module_without_an_assignment_is_named(mesh: World, is_alone: bool) -> None:
+    if is_alone:
+        mesh.commit_push()
+        mesh.deploy()
+        git(mesh.mesh, "fetch", "-q")
+    mesh.write("modules/counter/module.yaml", NOTES.replace("module: notes", "module: counter"))
+    mesh.write("contracts/counter.yaml", "contract: counter\nfields: {url: {type: string}}\n")
+    done = gitmesh("sync", "--commit", "--repo", mesh.mesh)
+    assert done.exit_code == 0, done.output
+    assert "gitmesh assign counter@" in done.output
+    assert ("deployed" not in done.stdout) == is_alone
+
+
 @pytest.mark.system
 def test_edited_tag_is_reported_until_the_digest_changes(mesh: World) -> None:
     def warns(*command: str) -> bool:
@@ -207,7 +274,7 @@ def test_edited_tag_is_reported_until_the_digest_changes(mesh: World) -> None:
     mesh.deploy()
     for tag in ("1.77.4", "1.77.5"):
         write_image(tag, "b")
-        assert warns("check") and warns("plan")
+        assert gitmesh("check", "--repo", mesh.mesh).exit_code == 3 and warns("plan")
         mesh.commit_push()
         mesh.deploy()
         assert warns("check") and warns("plan") and version() == "1.77.3"
