@@ -122,11 +122,8 @@ def _cut_by(cause: Cause) -> set[tuple[str, str]]:
 
 
 def _serves(id_: str, node: NodeStatus | None, stranded: Collection[str], *, is_cut_off: bool) -> bool:
-    """Return whether a copy serves. Its own conditions never decide this, but only explain why it does not.
-
-    A paused node checks no containers, which leaves the edges' probes.
-    """
-    if node is None or node.assignments[id_] == UNKNOWN or node.lacks_containers(id_):
+    """Return whether a copy serves. Its own conditions never decide this, but only explain why not."""
+    if node is None or node.assignments[id_] == UNKNOWN or not node.confirms_serving(id_):
         return False
     return not is_cut_off and id_ not in stranded
 

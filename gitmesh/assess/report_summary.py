@@ -89,6 +89,7 @@ def read_report(
         outcomes={id_: each for id_, each in (report.outcomes or {}).items() if node_of(id_) == report.node},
         restarts={id_: each for id_, each in (report.restarts or {}).items() if id_ in assignments},
         serving=report.serving,
+        not_installed={id_ for id_ in assignments if may_run(report, id_) is False},
         confirmed=report.confirmed,
         lists_copies=report.runs is not None,
         transfers={id_: each.phase for id_, each in (report.transfers or {}).items()},

@@ -112,6 +112,8 @@ class NodeStatus(Struct, frozen=True):
     """The recent restarts that nobody requested, by assignment and container."""
     serving: Collection[str] | None = None
     """The assignments with healthy containers behind their ports, or None if the report does not tell."""
+    not_installed: Collection[str] = ()
+    """The assignments of which the node reports that it has no part."""
     confirmed: Confirmations | None = None
     """What the node confirms about the deployed revisions, or None if it or the deployment is old."""
     outdated: Collection[str] = ()
@@ -149,6 +151,17 @@ class NodeStatus(Struct, frozen=True):
     def lacks_containers(self, id_: str) -> bool:
         """Return whether the node has looked for healthy containers of the assignment, and found none."""
         return self.serving is not None and id_ not in self.serving
+
+    def confirms_serving(self, id_: str) -> bool:
+        """Return whether the node found healthy containers of the assignment when it last looked.
+
+        A paused node does not look, but still reports how each configuration fared before the pause.
+        """
+        if self.serving is not None:
+            return id_ in self.serving
+        # The outcomes of a removed copy stay in the report.
+        newest = () if id_ in self.not_installed else self.outcomes.get(id_, ())[-1:]
+        return any(each.result is ConfigResult.HEALTHY or each.serving for each in newest)
 
     def has_accepted(self, seq: int) -> bool:
         """Return whether the node has accepted deployment `seq` or is unaffected by it."""

@@ -26,6 +26,7 @@ from gitmesh.core.model.isolation import BlockedConnection
 from gitmesh.core.model.record import AssignmentRecord, Record, Resource
 from gitmesh.core.model.rollout import LEAD_STAGE, ModuleRollout, Stage
 from gitmesh.core.model.rotation import Phase
+from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
 from gitmesh.report.status.mesh import render
 from tests.app.waiting.scripted_nodes import with_confirmations
 from tests.core.replicated import accepted, shop_mesh
@@ -149,6 +150,28 @@ def test_every_view_has_the_same_state(status, missing, shop, caddy):
         assert overview.wrong and overview.about(["shop"]).wrong and overview.about([LEAD]).wrong
         assert any(str(shop_of(overview)) in each.effects for each in overview.causes)
     assert (URL in render(overview)) <= (shop == "down")
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "serving"),
+    [
+        ([], ()),
+        ([ConfigOutcome(1, 1, ConfigResult.UNKNOWN, NOW)], ()),
+        ([ConfigOutcome(1, 1, ConfigResult.FAILED, NOW)], ()),
+        ([ConfigOutcome(1, 1, ConfigResult.FAILED, NOW, serving=("1.0",))], (SPARTA,)),
+        ([ConfigOutcome(1, 1, ConfigResult.HEALTHY, NOW)], (SPARTA,)),
+    ],
+)
+def test_a_copy_on_a_paused_node_serves_only_if_it_did_before_the_pause(outcomes, serving):
+    status = status_with(failed(LEAD), failed(ATHENS))
+    pause = Condition("sparta", Reason.NODE_PAUSED, "is paused", Severity.PAUSED)
+    paused = NodeStatus(
+        "sparta", 1, 5, assignments={SPARTA: "paused"}, conditions=[pause], outcomes={SPARTA: outcomes}
+    )
+    nodes = [paused if each.node == "sparta" else each for each in status.nodes]
+    shop = shop_of(Overview.of(replace(status, nodes=nodes)))
+    assert (shop.serving, shop.state) == (serving, Redundancy.DEGRADED if serving else Redundancy.DOWN)
+    assert not replace(paused, not_installed={SPARTA}).confirms_serving(SPARTA)
 
 
 def test_losing_one_edge_takes_no_site_down():
