@@ -17,7 +17,7 @@ from gitmesh.core.plan.mesh_plan import MeshPlan
 from gitmesh.core.plan.summaries import PublicSite, ServiceChange, ServiceSummary
 from gitmesh.report.plans.outline import OutlineItem
 from gitmesh.report.plans.risks import Quote
-from gitmesh.report.plans.values import ShownDifference, ValueFilter
+from gitmesh.report.plans.values import OMITTED, ShownDifference, ValueFilter
 from gitmesh.text.wording import MANY_NODES, join_with_and, pluralize
 
 _MAX_ALIKE = 3
@@ -187,6 +187,8 @@ def describe_difference(
     if shown.lines:
         added, removed = (sum(each.startswith(sign) for each in shown.lines) for sign in "+-")
         return f"{label}: {pluralize(added, 'line')} added, {removed} removed"
+    if shown.old == shown.new == OMITTED:
+        return f"{label}: the text changes"
     old, new = _shorten_images(source, shown.old, shown.new)
     if summary.is_new:
         return f"{label}: {_quote_value(new, quote)}"

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from functools import cache
+from itertools import chain
 from pathlib import PurePosixPath
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
@@ -21,15 +22,23 @@ from gitmesh.assess.health_warnings import health_warnings
 from gitmesh.assess.hint import Hint
 from gitmesh.assess.history import SHORT_COMMIT, HistoryEntry, with_outcomes
 from gitmesh.assess.newer_images import image_notes
-from gitmesh.assess.overview import deploy_progress, describe_cause, suggested_commands, without_commands
+from gitmesh.assess.overview import (
+    Overview,
+    deploy_progress,
+    describe_cause,
+    suggested_commands,
+    without_commands,
+)
 from gitmesh.assess.replicas import by_copy
 from gitmesh.assess.services import Service, group_by_environment, services_of
+from gitmesh.assess.serving import serving_lines
 from gitmesh.assess.states import TONES
 from gitmesh.assess.status import collapse_remarks
 from gitmesh.assess.uses import describe_losses
 from gitmesh.core.model.condition import Condition, Severity
 from gitmesh.core.model.container_settings import Setting, settings_of
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
+from gitmesh.core.model.service_outcomes import ConfigResult
 from gitmesh.core.plan.requirement_values import operator_facts
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.explanation import Explanation, explain_choices
@@ -62,6 +71,7 @@ _FILTERS = (
     in_utc,
     join_with_and,
     pluralize,
+    serving_lines,
     plan.heading,
     plan.outline,
     what_if.move_steps,
@@ -148,9 +158,13 @@ class SiteRenderer:
         self._history: dict[str, list[HistoryEntry]] = defaultdict(list)
         self.outcomes: dict[str, Counter[str]] = defaultdict(Counter)
         """The number of changed services with each outcome, by deployed commit."""
+        self.failures: dict[str, list[HistoryEntry]] = defaultdict(list)
+        """The entries of the services that failed, by deployed commit."""
         for entry in with_outcomes(snapshot.history, self.status, {}):
             self._history[module_of(entry.service)].append(entry)
             self.outcomes[entry.commit][entry.outcome] += 1
+            if entry.result is ConfigResult.FAILED:
+                self.failures[entry.commit].append(entry)
         pages = (f"{folder}/{name}.html" for folder in PAGE_FOLDERS for name in getattr(self, folder))
         # The index is written last, so that its links always work.
         self.paths = dict.fromkeys(("overview.css", "overview.js", "overview.svg", *pages, "index.html"))
@@ -190,6 +204,11 @@ class SiteRenderer:
         named = self._history[module_of(id_)]
         own = [each for each in named if each.service == id_ or each.service not in self.services]
         return own[:MAX_HISTORY]
+
+    def unresolved_failures(self, commit: str = "") -> Overview:
+        """Return the status of the services whose newest change failed, in `commit` or in any commit."""
+        entries = self.failures[commit] if commit else chain.from_iterable(self.failures.values())
+        return self.snapshot.overview.about({each.service for each in entries if each.until is None})
 
     def argument_for(self, id_: str) -> str:
         """Return the shortest name that selects the service in a command."""

@@ -15,7 +15,10 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.overview.serve import OverviewServer
 from gitmesh.app.overview.write import write_site
 from gitmesh.assess.causes import Cause
-from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.assess.overview import Overview
+from gitmesh.assess.serving import serving_lines
+from gitmesh.core.model.condition import Condition, Reason, Severity
+from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
 from gitmesh.report.web.model import MeshSnapshot
 from gitmesh.report.web.pages import SiteRenderer
 from tests.cli.json_output import validated_json
@@ -76,6 +79,29 @@ def test_a_wait_has_commands(snapshot):
     overview = replace(snapshot.overview, causes=[Cause(wait)])
     page = SiteRenderer(replace(snapshot, overview=overview)).render(GITEA)
     assert "gitmesh logs gitea@athens" in section(page, "problems")
+
+
+@pytest.mark.parametrize("is_repaired", [False, True])
+def test_the_page_of_a_failed_deploy_shows_its_cause(snapshot: MeshSnapshot, is_repaired: bool) -> None:
+    id_, commit, status = "gitea@athens", snapshot.changes[0].commit, snapshot.overview.status
+    entry = next(each for each in snapshot.history if (each.service, each.commit) == (id_, commit))
+    outcome = ConfigOutcome(entry.approval, entry.approval, ConfigResult.FAILED, 1, Reason.ROLLED_BACK)
+    node = replace(
+        next(each for each in status.nodes if each.node == "athens"),
+        assignments={id_: "rolled-back"},
+        conditions=[Condition(id_, Reason.ROLLED_BACK, "was rolled back", Severity.FAILED)],
+        outcomes={id_: [outcome]},
+        serving=[id_],
+    )
+    overview = Overview.of(replace(status, nodes=[node]))
+    history = [replace(entry, until=entry.approval + 1 if is_repaired else None)]
+    site = SiteRenderer(replace(snapshot, overview=overview, history=history))
+    page, (serving,) = site.render("deploys/2.html"), serving_lines(overview.status)
+
+    assert "failed<" in page.decode().partition("</h1>")[0] and "rolled-back" in section(page, "failures")
+    assert (serving in section(page, "failures")) != is_repaired
+    assert (serving.encode() in site.render("index.html")) != is_repaired
+    assert (b"gitmesh explain rolled-back" in page) != is_repaired
 
 
 def test_renewal_shares_the_page_of_its_commit(snapshot: MeshSnapshot) -> None:
