@@ -69,13 +69,17 @@ def main() -> int:
 
 def _search(kind: Kind, machines: object, seeds: range) -> int:
     known, found, counts, began = open_violations(kind.folder), Counter(), Counter(), time.perf_counter()
-    for seed in seeds:
+    for done, seed in enumerate(seeds, 1):
         scene = kind.play(machines, kind.generate(seed))
         violations = {each.name: each for each in reversed(scene.ledger.violations)}
         found.update(violations.keys())
         counts.update(scene.counts)
         for name in sorted(violations.keys() - known):
             print(f"seed {seed}: {violations[name]}", flush=True)
+        elapsed = time.perf_counter() - began
+        left = elapsed / done * (len(seeds) - done)
+        progress = f"{done} of {len(seeds)} seeds in {elapsed:.0f} s, about {left:.0f} s left"
+        print(f"seed {seed} done: {progress}", file=sys.stderr, flush=True)
     steps = sum(count for name, count in counts.items() if name.startswith("step "))
     print(
         *(f"{count:5} seeds: {name}{' (open)' * (name in known)}" for name, count in found.most_common()),
