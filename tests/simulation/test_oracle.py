@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from gitmesh.assets import asset
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.health import Health, HealthState, PageResponse
 from gitmesh.host.node.programs import ContainerError
@@ -12,6 +13,7 @@ from tests.simulation.histories import play_history
 from tests.simulation.machines import containers
 from tests.simulation.machines.machines import Machines
 from tests.simulation.oracle.ledger import Check
+from tests.simulation.oracle.status_fields import CHECKED, listed_fields
 from tests.simulation.oracle.truth import NODES
 
 pytestmark = pytest.mark.integration
@@ -230,6 +232,11 @@ CASES = {
         [Check.EDIT],
     ),
     "plan hides a restart": ([merge(*RETITLE)], change_output("plan", '"recreate"', '"keep"'), [Check.PLAN]),
+    "status has a field that nobody reads": (
+        [{"do": "status"}],
+        change_output("status", '"why":', '"is-live": true, "why":'),
+        [Check.STATUS_FACTS],
+    ),
     "history omits a service": (
         [command(*RETITLE)],
         change_output("history", "wiki@", "other@"),
@@ -280,3 +287,10 @@ def test_planted_lie_is_noticed(machines, case):
 
 def test_every_check_has_a_planted_lie():
     assert {check for _, _, checks in CASES.values() for check in checks} == {*Check}
+
+
+def test_the_listed_fields_of_status_are_those_of_its_schema():
+    parts = json.loads((asset("schemas") / "status.json").read_text())["$defs"]
+    parts["replicated"] = parts["status"]["properties"]["replicated"]["items"]
+    parts["cause"]["properties"] |= parts["condition"]["properties"]
+    assert {each: listed_fields(each) for each in CHECKED} == {e: {*parts[e]["properties"]} for e in CHECKED}

@@ -19,6 +19,7 @@ from tests.simulation.oracle.effects import (
 from tests.simulation.oracle.intent import SERVICES, Commit
 from tests.simulation.oracle.ledger import Check, Falsehood, Ledger
 from tests.simulation.oracle.outages import names_outage
+from tests.simulation.oracle.status_fields import unlisted_fields
 
 SILENT_SECONDS = 2 * 3600
 """A node reports every hour, so nobody may vouch for one that has been silent this long."""
@@ -45,6 +46,7 @@ def check_status(ledger: Ledger, status: dict) -> None:
 
 def check_status_facts(ledger: Ledger, status: dict) -> None:
     """Judge what a status, or a selection from it, says about single copies."""
+    ledger.judge(Check.STATUS_FACTS, "status has a new field", unlisted_fields(status))
     deployed = ledger.main.find(status["commit"])
     for node in status["nodes"]:
         for id_, entry in node["assignments"].items():
