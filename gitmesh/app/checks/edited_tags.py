@@ -20,6 +20,7 @@ from gitmesh.core.model.image_versions import confirmation_key, repository, tag_
 from gitmesh.core.model.mesh import Container, Module
 from gitmesh.core.model.refusal import Code, Fix, Refusal, sort_refusals
 from gitmesh.repo.git.log import added_lines
+from gitmesh.repo.load.override import OVERRIDE
 
 _DEFINITIONS = ("modules/*.yaml", "catalogue/*.yaml")
 _MODULE_FOLDER = re.compile(r"(?:catalogue/[^/]+/)?modules/([^/]+)/")
@@ -90,12 +91,18 @@ def newly_edited_tags(checkout: Checkout) -> list[EditedTag]:
         base = "HEAD"
     # Most changes have no new image, and need not wait for a search of the history.
     deployed = git_output(folder, "grep", "--no-color", "-h", "-F", "@sha256:", base, "--", "modules") or ""
-    own = (each for each in _assigned_images(checkout) if each[1].place("image").file.startswith("modules/"))
+    own = (each for each in _assigned_images(checkout) if _is_own_image(checkout, *each))
     edited = _edited_tags(checkout, [each for each in own if f":{pin_of(each[1].image)}" not in deployed])
     if not edited:
         return []
     history = TagHistory(folder, base)
     return [each for each in edited if not history.has_pinned(each.module.name, each.container.image)]
+
+
+def _is_own_image(checkout: Checkout, module: Module, container: Container) -> bool:
+    """Return whether the mesh selects the image. `image pin` cannot change a catalogue's files."""
+    override = checkout.files.get(f"modules/{module.name}/{OVERRIDE}", b"")
+    return module.at.file.startswith("modules/") or pin_of(container.image).encode() in override
 
 
 def _assigned_images(checkout: Checkout) -> list[tuple[Module, Container]]:
