@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from enum import StrEnum
 from math import inf
 
@@ -14,6 +14,7 @@ from gitmesh.assess.outcomes import KeptOutcomes, change_failure, known_outcomes
 from gitmesh.assess.serving import Serving, serving_version
 from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_versions import distinct_tags
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.revision import RevisionPart
@@ -87,6 +88,10 @@ class HistoryEntry(Struct, frozen=True, kw_only=True):
         return HistoryEvent.STOPPED.value if self.is_stopped else self.result.value
 
     @property
+    def is_healthy(self) -> bool:
+        return self.result is ConfigResult.HEALTHY
+
+    @property
     def authors(self) -> str:
         return ", ".join(dict.fromkeys(each.author for each in self.commits))
 
@@ -110,6 +115,25 @@ class HistoryEntry(Struct, frozen=True, kw_only=True):
             "outcome": self.outcome,
             "reason": self.reason,
         }
+
+
+def entries_of_service(
+    entries: Iterable[HistoryEntry], id_: str, siblings: Collection[str] = (), *, has_moved: bool = False
+) -> Iterator[HistoryEntry]:
+    """Yield the service's `entries` back to its addition, including those from before a move.
+
+    `siblings` are its module's other assignments. If it `has_moved`, the newest entry has another ID already.
+    """
+    ran_as, others = id_, set(siblings)
+    for entry in entries:
+        is_former_self = module_of(entry.service) == module_of(id_) and entry.service not in others
+        if entry.event is HistoryEvent.REMOVED:
+            others.add(entry.service)
+        elif is_former_self if has_moved else entry.service == ran_as:
+            yield entry
+            if entry.event is HistoryEvent.ADDED:
+                return
+            ran_as, has_moved = entry.service, entry.event is HistoryEvent.MOVED
 
 
 def with_outcomes(

@@ -120,7 +120,7 @@ class Overview(Struct, frozen=True, dict=True):
     narrowed: bool = False
     replicated: Sequence[ReplicatedService] = ()
     instead_of_rollback: Mapping[str, Sequence[Hint]] = field(default_factory=dict)
-    """The commands for each service whose rollback would be refused or change nothing, by lead."""
+    """The commands that replace a rollback without a target, by lead. They inherit a missing remark."""
 
     @classmethod
     def of(cls, status: MeshStatus) -> Overview:
@@ -195,7 +195,8 @@ class Overview(Struct, frozen=True, dict=True):
         condition = cause.condition
         commands: list[Hint] = []
         for hint in suggested_commands(condition, self.status):
-            commands += self.instead_of_rollback.get(self._rolled_back_by(hint), [hint])
+            instead = self.instead_of_rollback.get(self._rolled_back_by(hint), [hint])
+            commands += [replace(each, remark=each.remark or hint.remark) for each in instead]
         if commands or condition.severity is not Severity.WAITING or cause.down.isdisjoint(self.down):
             return commands
         if condition.reason is Reason.STARTING:

@@ -19,6 +19,7 @@ from gitmesh.host.pull.reporting import node_documents
 from gitmesh.repo.load import commit
 from gitmesh.trust.document_bytes import unverified_document
 from gitmesh.trust.documents import Approval, Report
+from tests.cli.healthy_history import assume_healthy
 from tests.cli.mesh_setup import gitmesh
 from tests.world import DAY, World
 
@@ -59,8 +60,10 @@ def assert_survives(world: World, city: str, code: Code) -> None:
     assert "main-refused" in json.dumps(run(world, "status")[1])
     run(world, "list")
     assert run(world, "plan")[0] == 3
-    assert run(world, "rollback", "gitea", "--dry-run")[0] == 0
-    assert run(world, "rollback", "gitea", "--yes")[0] == 0
+    assert run(world, "rollback", "gitea", "--to", good, "--dry-run")[0] == 0
+    with pytest.MonkeyPatch.context() as patch:
+        assume_healthy(patch)
+        assert run(world, "rollback", "gitea", "--yes")[0] == 0
     assert city not in (world.mesh / GITEA).read_text()
     repaired = push_city(world, "Basel")
     assert not world.deploy(world.pass_time(60)).refusals and deployed_commit(world) == repaired

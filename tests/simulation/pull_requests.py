@@ -32,13 +32,11 @@ def play_merge(scene: Scene, edits: list[list], unchecked: bool = False) -> None
     if not made:
         return scene.machines.discard_edits(TEAMMATE)
     name, request, ending = made[0]
-    is_rollback = len(made) == 1 and name == "rollback"
-    title = f"Roll back {request.words[1]}" if is_rollback else "Change the mesh"  # the manual asks for this
-    if commit := _merge(scene, title, supplied, unchecked=unchecked):
+    if commit := _merge(scene, "Change the mesh", supplied, unchecked=unchecked):
         scene.counts.update(f"operation {each}" for each, _, _ in made)
         if len(made) > 1:
             scene.counts["several edits"] += 1
-        elif is_rollback:
+        elif name == "rollback":
             judge_rollback(scene, request.words[1], replace(ending, pushed=commit))
         else:
             check_edit(scene.ledger, commit, request.wish, f"commit {commit.number} was made by {name}")

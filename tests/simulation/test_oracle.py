@@ -95,6 +95,10 @@ def change_output(name, old, new):
     return plant
 
 
+def together(*plants):
+    return lambda patch: [each(patch) for each in plants]
+
+
 def change_comments(old, new):
     def plant(patch):
         read = Machines.comment_on
@@ -247,6 +251,23 @@ CASES = {
         change_words("rollback", "rollback", "--to=HEAD~2"),
         [Check.ROLLBACK],
     ),
+    "rollback calls a reported version unconfirmed": (
+        [command("set-image", "wiki", "1.1"), *ROUND, command(*RETITLE), command("rollback", "wiki")],
+        together(
+            change_words("rollback", "rollback", "--to=HEAD~2"),
+            change_output("rollback", '"unconfirmed": []', '"unconfirmed": ["HEAD~"]'),
+        ),
+        [Check.ROLLBACK],
+    ),
+    "rollback hides that it undoes a served value": (
+        [
+            command("edit-provider", "finder", "api-1"),
+            command("set-image", "finder", "1.1"),
+            command("rollback", "finder"),
+        ],
+        change_output("rollback", '"undone": [', '"undone": [], "ignored": ['),
+        [Check.ROLLBACK],
+    ),
     "refusal lacks its advice": (
         [command("move", "wiki", "sparta"), command("rollback", "wiki")],
         change_output("rollback", '"error"', '"ignored"'),
@@ -264,7 +285,7 @@ CASES = {
     ),
     "status gives useless advice": (
         [command(*CRASH)],
-        change_output("status", "rollback wiki@athens --sync", "set wiki title=t1-crashes"),
+        change_output("status", "rollback wiki@athens --to ", "set wiki title=t1-crashes  # "),
         [Check.STATUS_ADVICE],
     ),
 }

@@ -1,7 +1,5 @@
 """The oracle notices false claims, but neither a missing result nor useless advice."""
 
-import shlex
-
 import pytest
 
 from tests.simulation.commands import run_gitmesh
@@ -38,15 +36,15 @@ def test_rollback_advises_no_edit_once_a_revert_is_deployed(machines):
     assert not error.get("command") and "gitmesh sync wiki@athens" in error["message"]
 
 
-def test_advised_diff_leaves_a_replaced_secret_to_its_own_command(machines):
+def test_rollback_to_another_provider_leaves_a_replaced_secret_to_its_own_command(machines):
     (stored,) = (
         each for each in stored_schedules() if each.name == "provider-advice-circles-after-a-new-pin"
     )
     first = merge(["pin-provider"], ["supply-secret", "wiki", "licence-1"])
-    error = refusal_of_rollback(machines, [first, *stored.steps[1:]])
-    diff = machines.git(OPERATOR, *shlex.split(error["command"])[1:])
-    assert "api-2-crashes" in diff and "handed/" not in diff
-    assert "gitmesh hand " in error["message"]
+    scene = play_history(machines, [first, *stored.steps[1:]], with_ending=False)
+    machines.update_clone(OPERATOR)
+    stated = run_gitmesh(scene, OPERATOR, ["rollback", "wiki", "--no-sync"]).document["rollback"]
+    assert stated["served"] and any("gitmesh hand " in each for each in stated["warnings"])
 
 
 def test_comment_says_that_a_refused_main_holds_a_new_lead(machines):

@@ -13,20 +13,24 @@ from msgspec import Struct
 from gitmesh.app.backup.reassign import RestoreSubject
 from gitmesh.app.backup.select_point import named_second
 from gitmesh.app.edits.handover_evidence import outcomes_of, was_running
-from gitmesh.app.edits.rollback_target import healthy_commit_before
 from gitmesh.app.errors import RefusedError, UsageError
 from gitmesh.app.status.published import fetch_with_reports
-from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.assess.outcomes import node_running
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.assess.outcomes import known_outcomes, node_running
 from gitmesh.assess.status import MeshStatus
 from gitmesh.core.data.writers import is_first_arrival, past_database, past_writer
 from gitmesh.core.model.backup import BEFORE_RELEASE, Point
+from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.record import EMPTY
+from gitmesh.core.model.service_outcomes import ConfigResult
 from gitmesh.core.model.transfer import LogSelection
 from gitmesh.core.model.wal import LogSpan, LogState, LogStatus
 from gitmesh.core.resolve.checks.transfer_checks import logged_databases, restorable_data
 from gitmesh.core.resolve.data_copies import ADMIN, assignments_by_identity, data_keys
+from gitmesh.repo.git.approved_commit import deployed_commits
+from gitmesh.repo.git.kept_outcomes import kept_outcomes
 from gitmesh.repo.load.last_record import records_until
 from gitmesh.text.wording import iso_time
 
@@ -209,3 +213,21 @@ def _point_advice(subject: RestoreSubject, why: str, only: Sequence[str], second
         f"{message}\nchoose another time, or the restore point of {describe_second(point.time)}",
         shlex.join(["gitmesh", "restore", id_, "--at", point.id, *(f"--only={each}" for each in only)]),
     )
+
+
+def healthy_commit_before(checkout: Checkout, service: Assignment, status: MeshStatus, time: int) -> str:
+    """Return the commit of the service's last configuration that had become healthy by `time`, or ""."""
+    kept = kept_outcomes(checkout.folder, f"refs/remotes/origin/{checkout.mesh.branch}")
+    approvals = deployed_commits(checkout.folder, checkout.mesh.branch)
+    ids = {*kept, *(id_ for node in status.nodes for id_ in node.outcomes)}
+    candidates = []
+    for id_ in (each for each in ids if module_of(each) == service.module):  # it may have moved since
+        healthy = (each for each in known_outcomes(status, kept, id_) if each.result is ConfigResult.HEALTHY)
+        candidates += [
+            (each.first, id_) for each in healthy if each.since <= time and each.first in approvals
+        ]
+    for approval, id_ in sorted(candidates, reverse=True):
+        was = open_mesh(checkout.folder, approvals[approval], like=checkout).mesh.assignments.get(id_)
+        if was and identity_of(was, None) == identity_of(service, None):
+            return approvals[approval]
+    return ""

@@ -8,21 +8,22 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.edits.assignment_draft import AssignmentDraft
 from gitmesh.app.edits.image_edits import earlier_pins, put_images
+from gitmesh.app.edits.rename_edits import move_in_files
 from gitmesh.app.edits.renamed_settings import keep_renamed_calls
 from gitmesh.app.edits.save_edits import Changes, edit_errors
 from gitmesh.app.errors import RefusedError
-from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.converted_files import convert_files
+from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Json, Mesh
-from gitmesh.core.model.replicas import all_copies
-from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
+from gitmesh.core.model.revision import Revision, altered_revisions
 from gitmesh.core.plan.shared_files import changed_modules
 from gitmesh.core.resolve.grants import HOST_JOB, lacking_host_job_grant
-from gitmesh.deploy.resolve_commit import compose_or_refuse
 from gitmesh.repo.load.catalogues import FILE as PINS
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import add, drop, put
@@ -41,14 +42,49 @@ _NODE_KEYS = ("labels", "ipv6")
 _MESH_KEYS = ("domain", "timezone", "behind-proxy")
 
 
-def config_paths(mesh: Mesh, service: Assignment) -> list[str]:
-    """Return the files and folders in which a commit can change the service's configuration."""
-    paths = {f"assignments/{service.node}/{service.module}.yaml", service.at.file}
-    paths.add(f"modules/{service.source_module}")
-    if module := mesh.modules.get(service.module):
-        paths.add(module.at.file.rpartition("/")[0])
-    paths.update(path for path, _ in _shared_settings(mesh, service))
-    return sorted(paths)
+class EarlierVersion(Struct, frozen=True):
+    """An `earlier` commit, and the working tree with the service `restored` from that commit."""
+
+    earlier: Checkout
+    restored: Checkout
+    ran_as: str
+    """The service's ID at that commit."""
+
+
+def version_at(
+    checkout: Checkout, service: Assignment, revision: str, *, any_identity: bool = False
+) -> EarlierVersion:
+    """Return the service's version at `revision`, even if it ran on another node then."""
+    earlier, mesh = open_mesh(checkout.folder, revision, like=checkout), checkout.mesh
+    if service.id in earlier.mesh.assignments:
+        return EarlierVersion(earlier, with_earlier_config(checkout, earlier, service), service.id)
+    for each in earlier.assignments_of(service.module):
+        is_same = any_identity or identity_of(each, None) == identity_of(service, None)
+        if is_same and each.id not in mesh.assignments:
+            moved = _as_if_moved(earlier, each, checkout, service)
+            if service.id in moved.mesh.assignments:
+                return EarlierVersion(moved, with_earlier_config(checkout, moved, service), each.id)
+    raise no_earlier_error(service)
+
+
+def _as_if_moved(earlier: Checkout, was: Assignment, current: Checkout, service: Assignment) -> Checkout:
+    """Return `earlier` with the assignment `was` on the service's node, which may have joined later."""
+    node_file = f"nodes/{service.node}.yaml"
+    changes = move_in_files(earlier, {was.id: service.id})
+    changes[node_file] = current.files.get(node_file)
+    return replace(earlier.with_files(changes), commit=earlier.commit)
+
+
+def no_earlier_error(service: Assignment) -> RefusedError:
+    shared = (
+        "\nto undo an edit of a file that this instance shares, revert it with git"
+        if service.instance_of
+        else ""
+    )
+    return RefusedError(
+        f"{service.id} has no earlier deployed configuration\n"
+        f"to undo an addition, a rename or a stop, use `gitmesh remove`, `move` or `resume`{shared}"
+    )
 
 
 def with_earlier_config(current: Checkout, earlier: Checkout, service: Assignment) -> Checkout:
@@ -101,14 +137,13 @@ def _protected_services(mesh: Mesh, service: Assignment) -> list[Assignment]:
 
 
 def _changes_protected(one: Checkout, other: Checkout, service: Assignment) -> bool:
-    """Return whether a protected service may differ, except shared providers that only adjust."""
+    """Return whether a protected service may have another revision."""
     if not (protected := _protected_services(one.mesh, service)):
         return False
-    if (plan := plan_between(one, other)) is None:
+    if one.revisions is None or other.revisions is None:
         return True
-    readers = {each.assignment for cause in plan.causes for each in cause.touches}
-    return not plan.affected.isdisjoint(
-        each.id for each in protected if each.id in readers or not each.shared
+    return (
+        not altered_revisions(one.revisions, other.revisions).keys().isdisjoint(each.id for each in protected)
     )
 
 
@@ -151,27 +186,24 @@ def keeps_module_edits(restored: Checkout, earlier: Checkout, service: Assignmen
 
 
 def service_differs(one: Checkout, other: Checkout, id_: str) -> bool:
-    """Return whether two versions of the mesh run the service differently, or have different refusals."""
+    """Return whether the service's revision differs, or its part of a consumer's, or the meshes' refusals."""
     if one is other:
         return False
-    if plan := plan_between(one, other):
-        leads = all_copies(one.resolve()[0].record) | all_copies(other.resolve()[0].record)
-        return any(leads.get(each, each) == id_ for each in plan.affected)
-    old_refusals, new_refusals = one.resolve()[1], other.resolve()[1]
-    return not old_refusals or old_refusals != new_refusals
+    if one.revisions is None or other.revisions is None:
+        old_refusals, new_refusals = one.resolve()[1], other.resolve()[1]
+        return not old_refusals or old_refusals != new_refusals
+    altered = altered_revisions(one.revisions, other.revisions)
+    consumers = altered.keys() & one.revisions.keys() & other.revisions.keys()
+    return id_ in altered or any(
+        _is_served_otherwise(one.revisions[each], other.revisions[each], id_) for each in consumers
+    )
 
 
-def plan_between(one: Checkout, other: Checkout) -> MeshPlan | None:
-    """Return the plan from `one` to `other`, or None if either cannot be deployed."""
-    (before, old_refusals), (after, new_refusals) = one.resolve(), other.resolve()
-    if old_refusals or new_refusals:
-        return None
-    try:
-        return plan_mesh(before, after)
-    except Exception:  # a rollback must be able to undo a commit that the controller refuses for this error
-        if compose_or_refuse(before, one.files)[1] or compose_or_refuse(after, other.files)[1]:
-            return None
-        raise
+def _is_served_otherwise(old: Revision, new: Revision, provider: str) -> bool:
+    """Return whether the provider answers one of a consumer's unchanged requests with other values."""
+    unchanged = (to for to in old.providers.keys() & new.providers if old.requests[to] == new.requests[to])
+    pairs = ((old.providers[to], new.providers[to]) for to in unchanged)
+    return any(was[0] == now[0] == provider and was != now for was, now in pairs)
 
 
 def _edited(checkout: Checkout, changes: Changes) -> Checkout:

@@ -7,9 +7,11 @@ rollback, this verifies no signatures.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
+import msgspec
 from msgspec.structs import replace
 
 from gitmesh.assess.history import CommitSummary, HistoryEntry, HistoryEvent
@@ -25,12 +27,27 @@ from gitmesh.core.model.revision import (
 from gitmesh.repo.git.approved_commit import PastApproval, past_approvals
 from gitmesh.repo.git.history import changed_paths, files_at
 from gitmesh.repo.git.log import Commit, commits
-from gitmesh.repo.yaml.document import read
 from gitmesh.text.release_notes import listed_commits
 
 _MAX_COMMITS = 20
 """The commits that one entry lists."""
 _Revisions = Mapping[str, Revision]
+
+
+class _SecretSource(msgspec.Struct):
+    handed: str | None = None
+
+
+class _Slice(msgspec.Struct):
+    secrets: dict[str, _SecretSource] = {}
+
+
+class RevisionChange(msgspec.Struct, frozen=True):
+    """The `parts` of a service's revision that differ between two deployments."""
+
+    parts: frozenset[RevisionPart]
+    supplied: Sequence[str]
+    """The names of its supplied secrets that were replaced."""
 
 
 class ServiceHistory:
@@ -56,11 +73,7 @@ class ServiceHistory:
         approvals = [each for each in self.approvals if each.seq > after]
         later: dict[str, int] = {}
         for approval, (old, new) in zip(approvals, self.revisions_around(approvals), strict=True):
-            altered = altered_revisions(old, new).items()
-            own = {
-                id_: parts for id_, parts in altered if not self._only_follows(id_, parts, approval, old, new)
-            }
-            entries = list(self._entries_of(approval, own, old, new))
+            entries = list(self._entries_of(approval, altered_revisions(old, new), old, new))
             is_earliest = approval is self.approvals[-1] and approval.seq > 1
             for entry in _with_moves(entries):
                 if is_wanted(entry.service):
@@ -80,15 +93,36 @@ class ServiceHistory:
         return ((read_side(each.paths), read_side(each.paths)) for each in approvals)
 
     def with_commits(self, entry: HistoryEntry) -> HistoryEntry:
-        """Add the commits that edited the service's own files, or else all that were deployed together."""
+        """Add the commits that edited the service's files or secrets, or else all of its deployment."""
         if entry.event is HistoryEvent.EARLIEST:
             return entry
         found, _ = self._range(entry.approval, entry.commit)
-        own = self._own_commits(entry.service, entry.approval, entry.commit)
+        own = self._own_commits(entry)
         chosen = own or [each for each in found if not each.is_merge] or found
         summaries = [CommitSummary(each.id, each.author, each.subject) for each in chosen[:_MAX_COMMITS]]
         released = [source for each in own for source in listed_commits(each.message)]
         return replace(entry, commits=summaries, source_commits=released[:_MAX_COMMITS])
+
+    def change_between(self, id_: str, after: int, upto: int) -> RevisionChange:
+        """Return how the service's revision differs between two approvals. A later one must exist."""
+        approvals = [each for each in self.approvals if after < each.seq <= upto]
+        paths = sorted({path for each in approvals for path in each.paths})
+        sides = []
+        for commit in (f"{approvals[-1].at}^", approvals[0].at):
+            blobs = zip(paths, files_at(self._repo, [f"{commit}:{path}" for path in paths]), strict=True)
+            sides.append({path: blob for path, blob in blobs if blob})
+        old, new = (read_revisions(files).get(id_, Revision()) for files in sides)
+        names = _supplied_names(sides[1])
+        replaced = (
+            each for each in old.secrets.keys() & new.secrets if old.secrets[each] != new.secrets[each]
+        )
+        return RevisionChange(
+            new.changes_since(old), sorted({names[each] for each in replaced if each in names})
+        )
+
+    def deployed_with(self, entry: HistoryEntry) -> set[str]:
+        """Return the IDs of all commits that the entry's approval deployed."""
+        return {each.id for each in self._range(entry.approval, entry.commit)[0]}
 
     def commit_before(self, approval: PastApproval) -> str:
         """Return the commit that was deployed before the approval's, or "" for the first."""
@@ -101,52 +135,19 @@ class ServiceHistory:
             self._ranges[approval] = found, changed_paths(self._repo, [each.id for each in found])
         return self._ranges[approval]
 
-    def _own_commits(self, id_: str, approval: int, commit: str) -> list[Commit]:
-        found, paths = self._range(approval, commit)
-        return [each for each in found if self.own_files(id_, paths.get(each.id, ()))]
+    def _own_commits(self, entry: HistoryEntry) -> list[Commit]:
+        found, paths = self._range(entry.approval, entry.commit)
+        edited = {path for each in paths.values() for path in each}
+        own = set() if entry.event is HistoryEvent.SECRET else self.own_files(entry.service, edited)
+        if RevisionPart.SECRETS in entry.parts:
+            supplied = self.change_between(entry.service, entry.approval - 1, entry.approval).supplied
+            rotations = {path for path in edited if path.startswith(("rotations.yaml", "rotations.d/"))}
+            own |= {f"handed/{name}.yaml" for name in supplied} or rotations
+        return [each for each in found if not own.isdisjoint(paths.get(each.id, ()))]
 
     def own_files(self, id_: str, paths: Iterable[str]) -> set[str]:
         name = module_of(id_)
         return {path for path in paths if _concerns(path, name, self._sources.get(name) or name)}
-
-    def _only_follows(
-        self,
-        id_: str,
-        parts: frozenset[RevisionPart],
-        approval: PastApproval,
-        old: _Revisions,
-        new: _Revisions,
-    ) -> bool:
-        """Return whether the service keeps its providers, and at most learns their new addresses."""
-        if parts - {RevisionPart.CONFIG} != {RevisionPart.PROVIDERS}:
-            return False
-        before, after = (each.get(id_, Revision()).providers for each in (old, new))
-        pairs = {(before[to][0], after[to][0]) for to in before.keys() & after if before[to] != after[to]}
-        if not all(was == now or _has_moved(was, now, old, new) for was, now in pairs):
-            return False
-        if RevisionPart.CONFIG not in parts:
-            return True
-        edited = {path for each in self._range(approval.seq, approval.commit)[1].values() for path in each}
-        for was, now in pairs:
-            own = self.own_files(now, edited)
-            if was != now:  # its assignment and requests move with it
-                own = {path for path in own if path.startswith(("modules/", "catalogue/", "values/"))}
-            elif not own and f"nodes/{node_of(now)}.yaml" not in edited:
-                return False
-            if not self._edits_only("place", own, approval):
-                return False
-        return self._edits_only("pins", self.own_files(id_, edited), approval)  # they follow a move
-
-    def _edits_only(self, key: str, paths: Iterable[str], approval: PastApproval) -> bool:
-        """Return whether the approval has changed only this key of assignments among `paths`."""
-        for path in paths:
-            if not path.startswith(("assignments/", "spreads/")):
-                return False
-            names = [f"{at}:{path}" for at in (self.commit_before(approval), approval.commit)]
-            old, new = (read(path, each or b"")[0] or {} for each in files_at(self._repo, names))
-            if not (isinstance(old, dict) and isinstance(new, dict) and old | {key: 0} == new | {key: 0}):
-                return False
-        return True
 
     def _entries_of(
         self,
@@ -186,9 +187,14 @@ def _concerns(path: str, name: str, source: str) -> bool:
             return path.rpartition("/")[2].startswith(f"{name}@")
 
 
-def _has_moved(was: str, now: str, old: _Revisions, new: _Revisions) -> bool:
-    is_replaced = _lead_in(old, was) and not _lead_in(new, was) and not _lead_in(old, now)
-    return bool(is_replaced) and module_of(was) == module_of(now)
+def _supplied_names(files: Mapping[str, bytes]) -> dict[str, str]:
+    """Return the name under handed/ of each supplied secret in the slices among `files`, by secret ID."""
+    secrets: dict[str, _SecretSource] = {}
+    for path, blob in files.items():
+        if path.split("/")[2].startswith("slice"):
+            with suppress(msgspec.DecodeError, ValueError, RecursionError):
+                secrets |= msgspec.json.decode(blob, type=_Slice).secrets
+    return {id_: each.handed for id_, each in secrets.items() if each.handed}
 
 
 def _lead_in(revisions: _Revisions, id_: str) -> CopyRevision | None:

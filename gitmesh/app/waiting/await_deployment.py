@@ -70,13 +70,13 @@ def await_deployment(
 
 
 def final_overview(verdict: ChangeVerdict, repo: Path | None) -> Overview:
-    """Return the verdict's overview, which suggests only the rollbacks that would work."""
+    """Return the verdict's overview, in which each suggested rollback names its target."""
     overview = verdict.overview
     if not overview.advised_rollbacks:
         return overview
-    from gitmesh.app.status.rollback_advice import with_tried_rollbacks  # lazy: it plans
+    from gitmesh.app.status.rollback_advice import with_rollback_targets  # lazy: rarely needed
 
-    return with_tried_rollbacks(overview, verdict.status, repo)
+    return with_rollback_targets(overview, verdict.status, repo)
 
 
 def describe_wait(verdict: ChangeVerdict, repo: Path | None) -> str:

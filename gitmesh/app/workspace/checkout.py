@@ -27,6 +27,7 @@ from gitmesh.repo.yaml.git_artifacts import unmerged_refusal
 from gitmesh.text.safe import safe
 
 if TYPE_CHECKING:
+    from gitmesh.core.model.revision import Revision
     from gitmesh.core.resolve.resolver import Resolution
 
 _FIRST_STEPS = (
@@ -76,6 +77,19 @@ class Checkout(Struct, frozen=True, dict=True):
         # If mesh.yaml is invalid, its default release, domain and choices would cause spurious refusals.
         found = () if "mesh.yaml" in self.mesh.broken else resolution.refusals
         return resolution, sort_refusals([*self.refused, *found])
+
+    @cached_property
+    def revisions(self) -> Mapping[str, Revision] | None:
+        """The revisions that deploying these files would give the services, or None if they are refused."""
+        from gitmesh.core.model.revision import read_revisions  # imported late: few commands compare them
+        from gitmesh.deploy.content import build_node_files
+        from gitmesh.deploy.resolve_commit import compose_or_refuse
+
+        resolution, refusals = self.resolve()
+        if refusals:
+            return None
+        files, refusals = compose_or_refuse(resolution, self.files, lambda each, _: build_node_files(each))
+        return None if refusals else read_revisions(files)
 
     def record_note(self, *, verbose: bool = False) -> str:
         """Return `where` if it qualifies a command's result or `verbose` is set, otherwise ""."""

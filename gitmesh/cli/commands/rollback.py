@@ -1,4 +1,4 @@
-"""`gitmesh rollback`: return a service to its previous deployed configuration."""
+"""`gitmesh rollback`: return a service to its last healthy configuration."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from gitmesh.cli.output.prompts import confirm
 from gitmesh.text.safe import safe
 
 if TYPE_CHECKING:
-    from gitmesh.app.edits.rollback import Rollback
+    from gitmesh.app.services.rollback import Rollback
     from gitmesh.app.workspace.checkout import Checkout
 
 
@@ -31,22 +31,21 @@ if TYPE_CHECKING:
 )
 @edit_options()
 def rollback(service: str, *, to: str | None, repo: Path | None, form: str) -> None:
-    """Return a service to its previous configuration.
+    """Return a service to its last healthy configuration.
 
-    Restores the last earlier settings and module that are known to have served, and shows the plan. If there
-    are none, it warns and takes the last ones that have not failed. Changes to other services stay. If a
-    shared file affects them, or the data may not suit the earlier image, the command asks first.
+    Restores the settings and module of the newest earlier entry that `gitmesh history` shows as healthy. If
+    there is none, it asks for --to. The plan names each commit that is undone. Changes to other services
+    stay. If a shared file affects them, or the data may not suit the earlier image, the command asks first.
+    Repeating a successful rollback changes nothing.
 
     Data, secret values, moves and stops are never rolled back. If the last change cannot be undone, the
     command exits with 3 and says what to do instead. To reset the data too, use `gitmesh restore`.
     """
     from gitmesh.app.checks.plan import UnresolvedCommitError
-    from gitmesh.app.edits.rollback import plan_rollback
-    from gitmesh.app.edits.rollback_target import ROLLBACK_TITLE
     from gitmesh.app.edits.save_edits import name_change
     from gitmesh.app.publish.titles import describe_new_images
+    from gitmesh.app.services.rollback import plan_rollback
     from gitmesh.app.status.mesh_status import status_if_readable
-    from gitmesh.app.status.rollback_advice import all_entries
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.cli.output.commit_hints import is_proposing
     from gitmesh.cli.output.edits import save_and_print
@@ -55,9 +54,7 @@ def rollback(service: str, *, to: str | None, repo: Path | None, form: str) -> N
     with report_errors_as(form):
         try:
             checkout = open_to_edit(repo, fetch=True, only_committed=is_proposing())
-            planned = plan_rollback(
-                checkout, service, to, status_if_readable(checkout), all_entries(checkout)
-            )
+            planned = plan_rollback(checkout, service, to, status_if_readable(checkout))
         except UnresolvedCommitError as refused:
             exit_refused(refused.refusals, refused.checkout.files, form, "nothing is rolled back")
         if form == "text":
@@ -70,32 +67,41 @@ def rollback(service: str, *, to: str | None, repo: Path | None, form: str) -> N
                 raise DeclinedError("nothing was written")
         images = describe_new_images(checkout.mesh, checkout.with_files(planned.edit.changes).mesh)
         name_change(
-            ROLLBACK_TITLE
-            + (f"to {images}" if images else f"{planned.service} to {planned.listed_commit[:7]}")
+            f"Roll back to {images}" if images else f"Roll back {planned.service} to {planned.commit[:7]}"
         )
         summary = {
             "to": planned.commit,
             "others": planned.others,
             "warnings": planned.cautions,
             "skipped": [{"commit": each.commit, "reason": each.reason} for each in planned.skipped],
-            "unconfirmed": planned.unconfirmed,
+            "unconfirmed": [each.commit for each in planned.unconfirmed],
+            "undone": [
+                {"id": each.id, "author": each.author, "subject": each.subject} for each in planned.undone
+            ],
+            "kept": [{"commit": each.commit, "event": each.event} for each in planned.kept],
             "served": planned.has_served,
         }
         save_and_print(planned.edit, form, {"rollback": summary})
 
 
 def _print_plan(planned: Rollback, checkout: Checkout) -> None:
-    from gitmesh.app.edits.rollback import describe_config
+    from gitmesh.app.services.rollback import describe_config
     from gitmesh.cli.output.refusals import print_warnings
     from gitmesh.report.plans.plan import as_review
 
     change, describe = planned.change, partial(describe_config, checkout, planned.service)
     for each in planned.skipped:
         click.echo(safe(f"skipping {describe(each.commit)}, which failed: {each.reason}"))
-    for commit in planned.unconfirmed:
-        click.echo(safe(f"skipping {describe(commit)}, which is not known to have served"))
+    for each in planned.unconfirmed:
+        click.echo(safe(f"skipping {describe(each.commit)}, which is not known to have served"))
     verb = "returns to" if checkout.differing(planned.edit.changes) else "already has"
-    click.echo(safe(f"{planned.service} {verb} its configuration at {describe(planned.listed_commit)}"))
+    click.echo(safe(f"{planned.service} {verb} its configuration at {describe(planned.commit)}"))
+    for commit in planned.undone:
+        click.echo(safe(f"  undoes {commit.id[:7]} ({commit.author}, {commit.subject})"))
+    for each in planned.kept:
+        click.echo(safe(f"  keeps {each.commit[:7]} ({each.event}, {each.subject})"))
+    if planned.undone:
+        click.echo("  keeps its data and secrets")
     if not change_options().plans_later:
         click.echo(as_review(change.plan, verbose=change_options().verbose) + "\n")
     if planned.is_serving_previous:

@@ -104,9 +104,9 @@ def status(
         news = render(overview.without_ages(), ssh, verbose=verbose) if watch else ""
         if not watch or news != shown:
             if overview.advised_rollbacks:
-                from gitmesh.app.status.rollback_advice import with_tried_rollbacks  # lazy: it plans
+                from gitmesh.app.status.rollback_advice import with_rollback_targets  # lazy: rarely needed
 
-                overview = with_tried_rollbacks(overview, whole, repo)
+                overview = with_rollback_targets(overview, whole, repo)
             local = find_local_edits(repo, overview.status.commit)
             if form == "json":
                 document = as_json(overview) | ({"unpublished": to_builtins(local)} if local else {})

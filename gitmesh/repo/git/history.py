@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Iterator, Sequence
-from itertools import islice
 from pathlib import Path
 from typing import IO
 
@@ -62,23 +61,6 @@ def blob_ids_at(repo: Path, commits: Sequence[str], path: str) -> Iterator[str |
     """Yield the blob id of `path` in each commit, or None if absent. Raises `DamagedRepoError`."""
     for _, header in _cat_file_batch(repo, "--batch-check", [f"{commit}:{path}" for commit in commits]):
         yield header[0] if header[1:2] == ["blob"] else None
-
-
-def distinct_versions(repo: Path, commits: Sequence[str], paths: Sequence[str]) -> Iterator[str]:
-    """Yield each commit whose files or folders at `paths` differ from those of the commit listed before it.
-
-    Stops at a commit that has none of them or is missing. Raises `DamagedRepoError`.
-    """
-    names = [f"{commit}:{path}" for commit in commits for path in paths]
-    objects = _cat_file_batch(repo, "--batch-check", names)
-    previous = None
-    for commit in commits:
-        version = [header for _, header in islice(objects, len(paths))]
-        if not any(version):
-            return
-        if version != previous:
-            yield commit
-        previous = version
 
 
 def blob_sizes(repo: Path, blobs: Sequence[str]) -> Iterator[int]:

@@ -47,7 +47,7 @@ PLANNED_WITH_A_PAST = {
     "pin": "app db postgres@sparta",
     "purge": "o1",
     "reveal": f"app.key --to {RECIPIENT}",
-    "rollback": "notes",
+    "rollback": "notes --to HEAD~2",
     "rotate": "app.key",
     "trust leave": "carol --key {key}",
     "trust sign": "--key {key}",

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.edits.assign import AssignOptions, draft_assignment
 from gitmesh.app.edits.current_settings import service_settings
-from gitmesh.app.edits.rollback import _other_services
+from gitmesh.app.services.rollback import _other_services
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.main import cli
 from gitmesh.core.model.list_keys import LIST_KEYS
@@ -179,4 +179,4 @@ def test_a_rollback_does_not_count_copies_as_other_services(mesh):
     run(mesh, "assign", "shop", "--replicas", "delphi,sparta")
     current = open_mesh(mesh)
     earlier = {"modules/shop/module.yaml": SHOP_MODULE.replace("shop:1.0", "shop:0.9").encode()}
-    assert _other_services(current, current.with_files(earlier), None, "shop@athens") == []
+    assert _other_services(current, current.with_files(earlier), "shop@athens") == []

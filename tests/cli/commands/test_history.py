@@ -6,16 +6,21 @@ import re
 
 import click
 import pytest
+from click.testing import CliRunner
 
 from gitmesh.app.overview import recent_history
+from gitmesh.app.status.mesh_status import collect_status
+from gitmesh.app.status.rollback_advice import with_rollback_targets
+from gitmesh.assess.causes import Cause
+from gitmesh.assess.overview import Overview
 from gitmesh.cli.main import cli
-from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.health import Health, HealthState
+from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull.steps import apply
 from gitmesh.report.web.pages import SiteRenderer
 from gitmesh.text.release_notes import ApplicationCommit, ReleaseNotes
 from tests.cli.commands.test_rollback import changed_since, deploy, roll_back
+from tests.cli.healthy_history import turn_backups_on
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import gitmesh
 from tests.host.pull.test_rollback import GreetingRuntime, create_runtime
@@ -40,6 +45,11 @@ def world(tmp_path, monkeypatch):
     monkeypatch.setattr("time.time", lambda: made.now)
     made.write("assignments/athens/web.yaml", "")
     return made
+
+
+@pytest.fixture
+def backups(world):
+    turn_backups_on(world)
 
 
 def write_version(world, number, greeting="good", more=""):
@@ -121,6 +131,7 @@ def test_outcomes_and_the_serving_version(world, monkeypatch):
 
 
 @pytest.mark.parametrize("has_job", [False, True])
+@pytest.mark.usefixtures("backups")
 def test_rollback_warns_only_about_migrations_that_may_have_run(world, has_job):
     database = "requires:\n  database: {module: postgres-database}\n"
     job = "jobs:\n  migrate: {at: release, like: web, command: [migrate]}\n"
@@ -231,6 +242,7 @@ def test_each_subject_follows_its_own_commit(world):
     commit_as(world, "Ada", "Add web")
     edit = git(world.mesh, "rev-parse", "HEAD")
     deployed = deploy(world)
+    settle(world)
     write_version(world, 2)
     deploy(world)
     for command in (["history", "web"], ["rollback", "web", "--yes"]):
@@ -345,39 +357,53 @@ def test_status_of_a_site_leads_to_its_requests(world, is_logged):
         assert text and ("gitmesh logs gitea --requests --errors" in text) == has_pointer
 
 
-def test_status_advises_only_a_rollback_that_works(world):
+def test_status_advises_an_explicit_rollback_while_one_can_help(world):
     def advised():
         done = gitmesh("status", "web", "--repo", world.mesh, "--format=json")
         commands = (each for cause in validated_json("status", done)["causes"] for each in cause["commands"])
-        return {each.split()[1] for each in commands} & {"rollback", "hand", "history"}
+        return {
+            each.partition("  #")[0]
+            for each in commands
+            if each.split()[1] in ("rollback", "hand", "history")
+        }
+
+    def run_rounds():
+        for _ in range(3):
+            world.round(world.pass_time(150))
 
     write_version(world, 1)
-    deploy(world, "set web env.KEY --secret", secret="the-first-value")
-    for _ in range(3):
-        world.round(world.pass_time(150))
+    good = deploy(world, "set web env.KEY --secret", secret="the-first-value")
+    run_rounds()
     release(world, 2, "bad")
-    assert advised() == {"rollback"}
-    roll_back(world, "web")
-    world.commit_push("Roll back web")
-    assert advised() == {"history"}
-    release(world, 3, "bad")
+    explicit = f"web@athens --to {good[:10]}"
+    assert advised() == {f"gitmesh rollback {explicit} --sync"}
     deploy(world, "set web env.KEY --secret", secret="the-second-value")
-    for _ in range(3):
-        world.round(world.pass_time(150))
-    assert advised() == {"hand"}
+    run_rounds()
+    assert advised() == {f"gitmesh rollback {explicit} --sync"}
+    roll_back(world, f"{explicit} --yes")
+    deploy(world)
+    roll_back(world, explicit)
+    assert not changed_since(world, "HEAD")
+    status = collect_status(world.mesh)
+    failure = Condition("web@athens", Reason.SITE_FAILING, "", Severity.FAILED, world.now)
+    overview = with_rollback_targets(Overview(status, [Cause(failure)]), status, world.mesh)
+    assert [each.command.split()[1] for each in overview.instead_of_rollback["web@athens"]] == ["hand"]
 
 
-@pytest.mark.parametrize(
-    ("fault", "operations", "code"),
-    [
-        ("release", ["restore", "rotate"], 0),
-        ("none", ["rotate", "stop", "resume", "rotate"], 0),
-        ("none", ["restore", "rotate"], 3),
-        ("operation", ["rotate"], 3),
-    ],
-)
-@pytest.mark.system(except_for=["release-*", "operation-*"])
-def test_rollback_skips_an_operation_that_is_not_at_fault(world, monkeypatch, fault, operations, code):
+@pytest.mark.parametrize("command", ["set gitea env.KEY --secret", f"rotate {DATABASE}"])
+def test_a_secret_is_listed_with_the_commit_that_changed_it(world, command):
+    write_version(world, 1)
+    deploy(world, "set gitea env.KEY --secret", secret="the-first-value")
+    done = CliRunner().invoke(cli, [*command.split(), f"--repo={world.mesh}"], input="the-second-value")
+    assert done.exit_code == 0
+    commit_as(world, "Grace", "Replace the secret")
+    deploy(world, "set web env.A=1")
+    (entry,) = history(world, "gitea", "-n1")
+    assert (entry["event"], columns(entry["commits"], "author")) == ("secret", [("Grace",)])
+
+
+@pytest.mark.parametrize("operation", ["restore", "rotate"])
+def test_rollback_refuses_to_pass_an_operation(world, operation):
     def run_for_a_while():
         for _ in range(2):
             world.round(world.pass_time(150))
@@ -392,31 +418,29 @@ requires:
     write_version(world, 1, more=more)
     good = deploy(world)
     run_for_a_while()
-    write_version(world, 1, "bad" if fault == "release" else "fine", more)
+    write_version(world, 1, "bad", more)
     deploy(world)
     run_for_a_while()
-    for each in operations:
-        if each == "restore":
-            world.edit("mesh.yaml", ["backup"], {"url": "s3:https://storage.example.org/backups"})
-            deploy(world, "hand --new backup-storage --stdin", secret="KEY=value")
-            world.edit("assignments/athens/web.yaml", ["restore"], {"point": "4f2a9c1e", "request": 1})
-            deploy(world)
-        else:
-            deploy(world, f"{each} web@athens{'.key' * (each == 'rotate')}")
-    if fault == "operation":
-        monkeypatch.setattr(GreetingRuntime, "health", lambda *_: Health(HealthState.UNHEALTHY, "HTTP 500"))
-        run_for_a_while()
-    done = roll_back(world, "web --yes", code)
-    assert code or (done["rollback"]["to"] == good and done["rollback"]["warnings"])
+    if operation == "restore":
+        turn_backups_on(world)
+        deploy(world)
+        world.edit("assignments/athens/web.yaml", ["restore"], {"point": "4f2a9c1e", "request": 1})
+        deploy(world)
+    else:
+        deploy(world, "rotate web@athens.key")
+    error = roll_back(world, "web --yes", 3)["error"]
+    assert error["command"].startswith(f"gitmesh {operation} web@athens")
+    assert f"--to {good[:10]}" in error["message"]
+    assert roll_back(world, f"web --to {good} --yes")["rollback"]["warnings"]
 
 
 def test_rollback_skips_what_no_node_has_run(world):
     release(world, 1)
     write_version(world, 2)
     commit_as(world, "Ada", "Release v2")
-    deploy(world)
+    good = deploy(world)
     settle(world)
-    good = deploy(world, "set gitea env.A=1")
+    deploy(world, "set gitea env.A=1")
     settle(world)
     write_version(world, 3)
     never_run = deploy(world)
@@ -435,7 +459,7 @@ def test_rollback_skips_what_no_node_has_run(world):
         "healthy",
     ]
     roll_back(world, "web --yes")
-    assert not changed_since(world, good)
+    assert changed_since(world, good) == ["assignments/athens/gitea.yaml"]
 
 
 @pytest.mark.system
@@ -450,13 +474,13 @@ def test_a_change_that_only_reaches_a_provider_counts_as_served(world):
     assert (summary["to"], summary["served"]) == (commits[1], True)
 
 
-def test_rollback_says_if_its_target_has_not_served(world):
+def test_rollback_asks_for_a_target_if_none_was_healthy(world):
     write_version(world, 1)
     first = deploy(world)
     release(world, 2)
-    done = gitmesh("rollback", "web", "--format=json", "--repo", world.mesh)
-    summary = validated_json("edited", done)["rollback"]
-    assert (summary["to"], summary["served"]) == (first, False) and "warning" in done.stderr
+    assert roll_back(world, "web --yes", 3)["error"]["command"] == "gitmesh history web"
+    summary = roll_back(world, f"web --to {first}")["rollback"]
+    assert (summary["to"], summary["served"]) == (first, False)
 
 
 @pytest.mark.rule("G6")

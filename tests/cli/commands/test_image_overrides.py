@@ -19,6 +19,7 @@ from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import tag_of
 from tests.cli.commands.test_rollback import changed_since, deploy, replace_text, roll_back
+from tests.cli.healthy_history import assume_healthy
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import gitmesh
 from tests.images.local_registry import serving
@@ -44,7 +45,8 @@ def registry(tmp_path):
 
 
 @pytest.fixture
-def world(registry, tmp_path):
+def world(registry, tmp_path, monkeypatch):
+    assume_healthy(monkeypatch)
     digests = [registry.push(f"example/shop:1.{minor}", ["amd64"]) for minor in range(4)]
     made = World.begin(tmp_path, int(time.time()) - 600)
     made.edit("mesh.yaml", ["registries"], {"docker.io": {"mirror": registry.address}})

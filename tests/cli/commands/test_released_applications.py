@@ -17,6 +17,7 @@ from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.resolve.upgrade_attempts import upgrade_images
 from gitmesh.core.resolve.upgrades import image_data_versions
 from tests.cli.commands.test_rollback import deploy, roll_back
+from tests.cli.healthy_history import assume_healthy
 from tests.cli.mesh_setup import gitmesh
 from tests.images.local_registry import serving
 from tests.world import git
@@ -41,8 +42,9 @@ INSTANCE = "module: umami\nvalues: {web.name: visits.example.org}\npins: {databa
 
 
 @pytest.fixture
-def world(tmp_path):
+def world(tmp_path, monkeypatch):
     """A mesh that has deployed these modules of 0.4.0, and a registry with the new images."""
+    assume_healthy(monkeypatch)
     made, released = unpack("0.4.0", tmp_path / "released", BACKUPS), release_files("0.4.0")
     with serving(tmp_path) as registry:
         made.round()  # the controller waits until each node reports this release

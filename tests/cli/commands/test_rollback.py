@@ -6,20 +6,21 @@ import json
 import re
 import shlex
 import shutil
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
-from gitmesh.app.edits.rollback import plan_rollback
-from gitmesh.app.edits.rollback_target import approved_commits
 from gitmesh.app.publish.edit_scope import publish_all_changes
-from gitmesh.app.status.rollback_advice import all_entries
+from gitmesh.app.status.service_history import ServiceHistory
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.assess.history import HistoryEntry
 from gitmesh.cli.main import cli
 from gitmesh.core.model.mesh import Json
+from tests.cli.healthy_history import assume_healthy, turn_backups_on
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.small_mesh import commit
@@ -27,7 +28,6 @@ from tests.world import DATABASE, DAY, World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 GITEA, MODULE = "assignments/athens/gitea.yaml", "modules/gitea/module.yaml"
-WITHOUT_REPORTS = {"others": [], "warnings": [], "skipped": [], "unconfirmed": [], "served": False}
 WEB = "modules/web/module.yaml"
 WEB_MODULE = f"""\
 module: web
@@ -43,12 +43,19 @@ containers:
 
 
 @pytest.fixture
-def world(tmp_path: Path) -> World:
+def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
+    assume_healthy(monkeypatch)
     made = World.begin(tmp_path)
     made.write(WEB, WEB_MODULE)
     made.write("spreads/web.yaml", "module: web\nevery: true\nexcept: [delphi]\n")
     deploy(made)
     return made
+
+
+@pytest.fixture
+def backups(world: World) -> None:
+    turn_backups_on(world)
+    deploy(world)
 
 
 def deploy(world: World, *commands: str, secret: str | None = None) -> str:
@@ -99,11 +106,13 @@ def test_a_merge_is_undone_for_one_service_only(world: World, style: str) -> Non
         commit(world.mesh)
     git(world.mesh, "switch", "-q", "main")
     git(world.mesh, "merge", style, "--no-commit", "topic")
-    deploy(world)
+    merge = deploy(world)
     world.edit("mesh.yaml", ["timezone"], "Europe/Athens")
     world.write(MODULE, f"# reviewed\n{(world.mesh / MODULE).read_text()}")
     deploy(world)
-    assert roll_back(world)["rollback"] == {"to": good, **WITHOUT_REPORTS}
+    summary = roll_back(world)["rollback"]
+    assert (summary["to"], summary["others"], summary["warnings"]) == (good, [], [])
+    assert [each["id"] for each in summary["undone"]] == [merge]
     assert changed_since(world, good) == ["assignments/sparta/postgres.yaml", "mesh.yaml", MODULE]
     deploy(world)
 
@@ -120,7 +129,7 @@ def test_the_target_is_named_as_in_the_history(world: World) -> None:
 def test_connection_settings_are_undone_instead_of_an_older_change(world: World) -> None:
     good = deploy(world, "set gitea@athens env.A=1 connects=node:athens:22")
     deploy(world, "set gitea@athens outbound=none connects=node:athens:25")
-    assert roll_back(world)["rollback"] == {"to": good, **WITHOUT_REPORTS}
+    assert roll_back(world)["rollback"]["to"] == good
     assert not changed_since(world, good)
 
 
@@ -136,28 +145,33 @@ def assert_stays_at(world: World, revision: str) -> None:
     assert not changed_since(world, revision)
 
 
-@pytest.mark.system
 def test_repeating_a_rollback_changes_nothing(world: World) -> None:
     first = git(world.mesh, "rev-parse", "HEAD")
     good, bad = (deploy(world, f"set gitea@athens env.A {each}") for each in "12")
-    deploy_rollback(world)
+    roll_back(world)
+    assert_stays_at(world, good)
+    deploy(world)  # the commit's subject does not say that it is a rollback
     assert_stays_at(world, good)
     deploy_rollback(world, f"gitea --to {bad}")
-    deploy_rollback(world)
-    assert_stays_at(world, good)
+    deploy_rollback(world, f"gitea --to {good}")
+    roll_back(world, f"gitea --to {good}")
+    assert not changed_since(world, "HEAD")
     roll_back(world, f"gitea --to {first}")
     assert "env.A" not in open_mesh(world.mesh).mesh.assignments["gitea@athens"].values
 
 
-@pytest.mark.system
-def test_a_manual_return_is_undone_after_confirmation(world: World) -> None:
-    _, second, _ = (deploy(world, f"set gitea@athens env.A {each}") for each in "121")
-    roll_back(world, code=2)
-    assert roll_back(world, "gitea --yes")["rollback"]["to"] == second
-    assert_stays_at(world, second)
-    world.commit_push("Rollback gitea")  # as 0.4.0 names it
-    world.deploy(world.pass_time(60))
-    assert_stays_at(world, second)
+def test_the_plan_names_what_is_undone_and_what_stays(world: World) -> None:
+    good = deploy(world, "set gitea env.A=1")
+    world.edit(GITEA, ["values", "env.BANNER"], "sale")
+    innocent = world.commit_push("Show a banner (#7)")
+    bad = deploy(world, "set gitea env.A=2")
+    deploy(world, "set postgres env.A=1")
+    stop = deploy(world, "stop gitea")
+    text = gitmesh("rollback", "gitea", "--dry-run", "--repo", world.mesh).stdout
+    assert "(#7)" in text and all(each[:7] in text for each in (innocent, bad, stop))
+    summary = roll_back(world)["rollback"]
+    assert (summary["to"], [each["id"] for each in summary["undone"]]) == (good, [bad, innocent])
+    assert summary["kept"] == [{"commit": stop, "event": "stopped"}]
 
 
 @pytest.mark.parametrize(
@@ -199,6 +213,7 @@ def test_a_catalogue_returns_with_its_pin(world: World) -> None:
     assert not changed_since(world, good)
 
 
+@pytest.mark.usefixtures("backups")
 def test_migrated_data_needs_a_restore(world: World) -> None:
     replace_text(world.mesh / MODULE, "29.0.0-rootless@sha256:a", "29.0.1-rootless@sha256:2")
     deploy(world)
@@ -210,6 +225,15 @@ def test_migrated_data_needs_a_restore(world: World) -> None:
     warnings = roll_back(world, "web@athens --yes")["rollback"]["warnings"]
     assert any("gitmesh restore web@athens" in each for each in warnings)
     deploy(world, "assign gitea athens --moved data --moved config --moved database", "rollback gitea --yes")
+
+
+def test_no_restore_is_advised_while_backups_are_off(world: World) -> None:
+    replace_text(world.mesh / MODULE, "29.0.0-rootless@sha256:a", "29.1.0-rootless@sha256:3")
+    replace_text(world.mesh / WEB, "web:1@sha256:1", "web:2@sha256:2")
+    deploy(world)
+    assert advice(world, "gitea") is None
+    warnings = roll_back(world, "web@athens --yes")["rollback"]["warnings"]
+    assert len(warnings) == 3 and not any("gitmesh restore" in each for each in warnings)
 
 
 def test_additions_and_moves_are_not_undone(world: World) -> None:
@@ -249,7 +273,7 @@ def test_stops_and_secrets_stay(world: World, later: str, warnings: int) -> None
     deploy(world, "set gitea@athens env.A 1")
     deploy(world, later, secret="the-second-value")
     target = ""
-    if later.startswith("set"):
+    if not later.startswith("stop"):
         (target,) = re.findall(r"--to \w+", roll_back(world, "gitea --yes", code=3)["error"]["message"])
         assert good.startswith(target.split()[1])
     assert len(roll_back(world, f"gitea --yes {target}")["rollback"]["warnings"]) == warnings
@@ -355,28 +379,28 @@ def test_a_named_commit_that_differs_only_in_a_secret_names_the_command(world: W
     assert done.exit_code == 0 and "gitmesh hand" in done.stderr
 
 
-@pytest.mark.parametrize(
-    ("key", "value", "command"),
-    [("restore", {"point": "4f2a9c1e", "request": 1}, "gitmesh restore"), ("environment", "staging", "")],
-)
-def test_a_key_that_stays_is_not_skipped(world: World, key: str, value: Json, command: str) -> None:
+def test_an_undeployed_restore_is_not_skipped(world: World) -> None:
     deploy(world, "set web@athens env.A=1")
-    world.edit("assignments/athens/web.yaml", [key], value)
+    world.edit("assignments/athens/web.yaml", ["restore"], {"point": "4f2a9c1e", "request": 1})
     world.commit_push()
-    assert (advice(world, "web@athens") or "").startswith(command)
+    assert advice(world, "web@athens").startswith("gitmesh restore")
 
 
-def test_another_declaration_of_the_same_commit_is_no_change(world: World) -> None:
+def test_another_declaration_of_the_same_commit_is_no_change(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     good = git(world.mesh, "rev-parse", "HEAD")
     deploy(world, "set gitea env.A=1")
-    deploy(world, "set postgres env.A=1")
     world.deploy(world.pass_time(60 * DAY))
-    checkout = open_mesh(world.mesh).fetched()
-    (number, commit), (_, previous), *_ = approved_commits(checkout).items()
-    assert commit == previous
-    entries = list(all_entries(checkout))
-    redeclared = replace(entries[0], service="gitea@athens", approval=number, commit=commit)
-    assert plan_rollback(checkout, "gitea", None, None, [redeclared, *entries]).commit == good
+    entries = ServiceHistory.entries
+
+    def with_redeclaration(history: ServiceHistory, is_wanted: Callable[[str], bool]) -> list[HistoryEntry]:
+        newest, *older = entries(history, is_wanted)
+        assert history.approvals[0].seq > newest.approval
+        return [replace(newest, approval=history.approvals[0].seq), newest, *older]
+
+    monkeypatch.setattr(ServiceHistory, "entries", with_redeclaration)
+    assert roll_back(world)["rollback"]["to"] == good
 
 
 def test_a_providers_value_goes_back_with_the_provider(world: World) -> None:
@@ -406,19 +430,16 @@ def test_a_change_that_no_rollback_restores_is_not_skipped(world: World) -> None
     "command", ["move postgres delphi", "move caddy sparta", "place postgres sql 6543", ""]
 )
 @pytest.mark.system(except_for=["move postgres *"])
-def test_a_providers_new_address_is_no_change_of_its_consumers(world: World, command: str) -> None:
-    changed = deploy(world, "set gitea env.A=1")
+def test_a_providers_new_address_is_listed_and_not_skipped(world: World, command: str) -> None:
+    good = git(world.mesh, "rev-parse", "HEAD")
+    deploy(world, "set gitea env.A=1")
     if not command:
         world.edit("nodes/sparta.yaml", ["address"], "127.0.0.99")
-    deploy(world, *filter(None, [command]))
-    assert listed_commits(world, "gitea")[0] == changed
-    roll_back(world)
-    assert "env.A" not in open_mesh(world.mesh).mesh.assignments["gitea@athens"].values
-
-
-def test_an_edit_beside_a_providers_move_is_listed(world: World) -> None:
-    changed = deploy(world, "move postgres delphi", "set gitea env.A=1")
-    assert listed_commits(world, "gitea")[0] == changed
+    moved = deploy(world, *filter(None, [command]))
+    assert listed_commits(world, "gitea")[0] == moved
+    (target,) = re.findall(r"--to (\w+)", roll_back(world, "gitea --yes", code=3)["error"]["message"])
+    summary = roll_back(world, f"gitea --to {target} --yes")["rollback"]
+    assert (summary["to"], summary["kept"]) == (good, [{"commit": moved, "event": "changed"}])
 
 
 def test_undeployed_edits_are_undone_only_once_committed(world: World) -> None:

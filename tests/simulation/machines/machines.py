@@ -117,6 +117,7 @@ class Machines:
                 pull(self.world.installed(node), clock.now, clock=lambda: clock.now, timed=True)
         if all(actor != node for _, actor in self.truth.outages[outages:]):
             self.truth.reported[node], self.truth.silence[node] = observed or self.truth.now, 0
+            self.truth.reports.append((node, self.truth.reported[node]))
 
     def run_gitmesh(self, process: Process, words, stdin: str = ""):
         """Run a command in a person's clone, or on a node."""
@@ -211,7 +212,7 @@ class Machines:
             status = self.run_gitmesh(Process(person), ["status"])
             assert status.exit_code == 0, status.output
         del self.truth.moments[:-1]
-        self.truth.reported = dict.fromkeys(NODES, 0)
+        self.truth.reported, self.truth.reports = dict.fromkeys(NODES, 0), []
         self._saved = self.clock.now, self.state, self.forge.objects
         subprocess.run(["cp", "-a", world.folder, self._snapshot], check=True)
 

@@ -1,4 +1,4 @@
-"""`rollback` undoes a service's last change and nothing else, or refuses and says what to do."""
+"""`rollback` returns to the last configuration that worked and names what it undoes, or refuses."""
 
 from __future__ import annotations
 
@@ -40,10 +40,12 @@ def check_rollback(
         is_warned = has_target and any(_SECRET_STAYS.match(each) for each in stated["warnings"])
         is_aimed = has_target and bool(base.services[service].serves)
         announced = {"secret"} if is_warned else set()
-        before = ledger.main.parent_of(_last_change(ledger, service, base))
+        last = _last_change(ledger, service, base)
+        before = ledger.main.parent_of(last)
         if _MOVE_STAYS.search(errors) and not _has_served(ledger, service, before):
             announced |= {"lead", "replicas"}
-        falsehoods = _falsehoods(ledger, service, result, stated, announced, is_aimed=is_aimed)
+        may_skip = is_aimed or _may_skip(ledger, service, last, stated)
+        falsehoods = _falsehoods(ledger, service, result, stated, announced, may_skip=may_skip)
         ledger.judge(Check.ROLLBACK, claim, falsehoods)
 
 
@@ -77,7 +79,7 @@ def _changed_parts(ledger: Ledger, service: str, commit: Commit) -> set[str]:
 
 
 def _falsehoods(
-    ledger: Ledger, service: str, result: Commit, stated: dict, announced: set[str], *, is_aimed: bool
+    ledger: Ledger, service: str, result: Commit, stated: dict, announced: set[str], *, may_skip: bool
 ) -> Iterator[Falsehood]:
     main, current = ledger.main, ledger.main.parent_of(result)
     before, after = current.services[service], result.services[service]
@@ -91,16 +93,40 @@ def _falsehoods(
     for part in sorted(undone):
         if part in _NOT_CHANGES or after.parts[part] != target.parts[part]:
             yield Falsehood("invented", f"the commit that it names has another {part}")
-    # It may go further back if the previous configuration is not known to work, and it may not know.
-    previous = main.parent_of(last)
-    may_skip = (
-        is_aimed or stated["skipped"] or stated["unconfirmed"] or not _has_served(ledger, service, previous)
-    )
-    goal = target if may_skip else previous.services[service]
+    goal = target if may_skip else main.parent_of(last).services[service]
     kept = sorted(part for part in due - announced if after.parts[part] != goal.parts[part])
     yield from (Falsehood(f"keeps-{part}", f"the {part} of commit {last.number} stays") for part in kept)
-    if undone - due and not (kept or may_skip):
-        yield Falsehood("too-far", f"it also undoes the earlier {sorted(undone - due)}")
+    # What a provider serves is part of its consumers' histories, so its own has no entry to stop at.
+    if (earlier := undone - due - {"serves"}) and not (kept or may_skip):
+        yield Falsehood("too-far", f"it also undoes the earlier {sorted(earlier)}")
+    yield from _unnamed_changes(ledger, service, result, stated)
+
+
+def _may_skip(ledger: Ledger, service: str, last: Commit, stated: dict) -> bool:
+    """It may go further back if the previous configuration has not worked, or no report has said so yet."""
+    previous = ledger.main.parent_of(last)
+    is_unknown = stated["unconfirmed"] and not _was_reported(ledger, service, previous, until=last.moment)
+    return bool(stated["skipped"] or is_unknown or not _has_served(ledger, service, previous))
+
+
+def _was_reported(ledger: Ledger, service: str, commit: Commit, *, until: int) -> bool:
+    """A node needs one pull to see that a container is healthy, and at most one more to request its page."""
+    intent, since = commit.services[service], ledger.main.last_change(service, commit).moment
+    moments = (at for node, at in ledger.truth.reports if node == intent.lead and since < at <= until)
+    serving = (ledger.truth.moments[at].serving.get(f"{service}@{intent.lead}") for at in moments)
+    return sum(bool(each and each.answers and each.settings == intent.settings) for each in serving) >= 2
+
+
+def _unnamed_changes(ledger: Ledger, service: str, result: Commit, stated: dict) -> Iterator[Falsehood]:
+    """The plan names the commit that set each of the service's own values that it replaces."""
+    main, named = ledger.main, {each["id"] for each in stated["undone"]}
+    since = main.commits[main.find(stated["to"]).number + 1 : result.number]
+    for part in sorted(_changed_parts(ledger, service, result) & {"title", "version", "host", "serves"}):
+        setters = [each for each in since if part in _changed_parts(ledger, service, each)]
+        if setters and setters[-1].id not in named:
+            yield Falsehood(
+                "unnamed", f"it undoes the {part} of commit {setters[-1].number} without saying so"
+            )
 
 
 def _false_statements(ledger: Ledger, service: str, result: Commit, stated: dict) -> Iterator[Falsehood]:

@@ -113,6 +113,8 @@ class Truth:
         """The moment at which an actor was cut off, killed or skipped by the clock, and its name."""
         self.reported: dict[str, int] = dict.fromkeys(NODES, 0)
         """The moment at which each node's last undisturbed pull ended. Its report is at least that new."""
+        self.reports: list[tuple[str, int]] = []
+        """Each node and moment that `reported` has had."""
         self.silence: dict[str, int] = dict.fromkeys(NODES, 0)
         """The seconds since then."""
         self.moments: list[Moment] = []

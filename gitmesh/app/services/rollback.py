@@ -3,40 +3,36 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import pairwise
 
 from msgspec import Struct
 
 from gitmesh.app.checks.plan import PlannedChange, plan_checkout
-from gitmesh.app.edits.earlier_config import plan_between
-from gitmesh.app.edits.lasting_changes import check_last_change, lasting_changes
-from gitmesh.app.edits.rollback_target import (
-    EarlierVersion,
-    RollbackTarget,
-    SkippedConfig,
-    last_healthy_mesh,
-    previous_target,
-    target_at,
-)
+from gitmesh.app.edits.earlier_config import EarlierVersion, version_at
+from gitmesh.app.edits.lasting_changes import lasting_changes
 from gitmesh.app.edits.save_edits import Changes, MeshEdit
 from gitmesh.app.errors import CommandError, RefusedError
+from gitmesh.app.services.rollback_target import RollbackTarget, ServicePast, healthy_target, target_at
 from gitmesh.app.workspace.arguments import require_assignment
-from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted
-from gitmesh.assess.history import HistoryEntry, label_subject
+from gitmesh.assess.history import CommitSummary, HistoryEntry, label_subject
 from gitmesh.assess.outcomes import change_failure, node_running
 from gitmesh.assess.serving import Serving, serving_versions
 from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.ids import assignment_path, module_of, node_of
 from gitmesh.core.model.image_overrides import effective_pins, image_owners, module_with_images
 from gitmesh.core.model.image_versions import distinct_tags
 from gitmesh.core.model.mesh import Assignment, Mesh, Module
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.refusal import Code
-from gitmesh.core.model.replicas import all_copies
+from gitmesh.core.model.revision import altered_revisions
 from gitmesh.core.model.schedule import RELEASE
+from gitmesh.core.model.service_outcomes import ConfigResult
 from gitmesh.core.plan.mesh_plan import MeshPlan
+from gitmesh.repo.git.log import is_ancestor
 from gitmesh.text.wording import join_with_and
 
 _MOVES = (Verb.MOVE_DATA, Verb.MOVE_DIRECTORY)
@@ -48,12 +44,14 @@ class Rollback(Struct, frozen=True, kw_only=True):
 
     service: str
     commit: str
-    listed_commit: str
-    """The commit by which `history` names that configuration, if the operator has named none."""
-    skipped: Sequence[SkippedConfig]
-    """The later configurations that are known to have failed, newest first."""
-    unconfirmed: Sequence[str]
-    """The commits of the later configurations that are not known to have served, newest first."""
+    undone: Sequence[CommitSummary]
+    """The commits of main whose edits are undone, newest first. A merge stands for its pull request."""
+    kept: Sequence[HistoryEntry]
+    """The later entries of which nothing is undone, newest first."""
+    skipped: Sequence[HistoryEntry]
+    """The entries between the target and the last change that have failed, newest first."""
+    unconfirmed: Sequence[HistoryEntry]
+    """Those whose outcome is unknown."""
     has_served: bool
     notes: Sequence[str]
     """The warnings that need no confirmation."""
@@ -65,81 +63,115 @@ class Rollback(Struct, frozen=True, kw_only=True):
     """The consequences that the operator must confirm."""
     is_serving_previous: bool
     """Whether the node kept or restored a version from before the change that is undone."""
-    follows_rollback: bool
 
 
-def plan_rollback(
-    checkout: Checkout, name: str, to: str | None, status: MeshStatus | None, history: Iterable[HistoryEntry]
-) -> Rollback:
-    """Plan a service's return to the revision `to` (default: its previous deployed configuration).
+def plan_rollback(checkout: Checkout, name: str, to: str | None, status: MeshStatus | None) -> Rollback:
+    """Plan a service's return to the commit `to` (default: its newest earlier healthy entry in the history).
 
-    `status` shows which configurations failed and which version is serving, if it could be read.
-    `history` includes the service's entries, newest first.
+    `status` shows which entries were healthy and which version is serving, if it could be read.
     Raises CommandError, RepoError, and UnresolvedCommitError if the mesh refuses that configuration.
     """
     _check_not_removed(checkout.require_settings(), name)
     service = require_assignment(checkout, name)
-    on_previous, serving = _serving_previous(status), {}
-    if to is None:
-        target = _target_before_last_change(checkout, service, status, history)
-    else:  # the commit may be older than the version that is serving
-        target = target_at(checkout, service, to, status)
-        if service.id in on_previous and (mesh := last_healthy_mesh(checkout, service.id, status)):
-            serving[service.id] = mesh
-        on_previous = set()
-    version, cautions, notes = target.version, list(target.doubts), list(target.notes)
-    changes = _changes_between(checkout, version.restored)
-    if changes and has_uncommitted(checkout.folder, *changes):
-        raise CommandError(
-            f"rolling back {service.id} would overwrite uncommitted edits; nothing was written",
-            f"git stash push --include-untracked -- {shlex.join(changes)}",
-        )
+    past = ServicePast(checkout, service, status)
+    target = healthy_target(past) if to is None else target_at(past, to)
+    version = target.version
+    changes = _changes_to(version.restored, checkout, service)
     _check_data_versions(version.restored, service)
     change = plan_checkout(checkout.preview(changes), None)
-    others = _other_services(checkout, version.restored, change.plan, service.id)
-    if others:
-        cautions.append(f"this also changes {', '.join(others)}")
+    others = _other_services(checkout, version.restored, service.id) if changes else []
+    undone = _undone_commits(checkout, service, version, changes) if changes else []
+    is_serving_previous = status is not None and serving_versions(status).get(service.id) is Serving.PREVIOUS
+    lasting = list(map(str, lasting_changes(checkout, version.earlier, version.restored, service)))
+    cautions, notes = [*_unfetched_history(checkout)] if to is None else [], list(target.notes)
     if changes:
-        cautions += _data_cautions(change, [service.id, *others], on_previous, serving)
-        cautions += map(str, lasting_changes(checkout, version.earlier, version.restored, service))
+        cautions += _wider_effects(past, others, undone)
+        cautions += _data_cautions(
+            change, [service.id, *others], _serving_mesh(past) if is_serving_previous else {}
+        )
+        cautions += lasting
         notes += _rejected_release_jobs(change, service.id, status)
         notes += _kept_module_images(version, service)
         if node_of(version.ran_as) != service.node:
             notes.append(
                 f"the move from {node_of(version.ran_as)} stays, because a rollback moves no service"
             )
-    elif to:
-        notes += map(str, lasting_changes(checkout, version.earlier, version.restored, service))
-    up_to_date = {service.at.file: checkout.files[service.at.file]}
-    commit = version.earlier.commit
-    assert commit is not None
+    else:
+        cautions, notes = [], [*cautions, *notes, *lasting]
+    assert version.earlier.commit is not None
     return Rollback(
         service=service.id,
-        commit=commit,
-        listed_commit=target.introduced_by or commit,
-        skipped=target.skipped,
-        unconfirmed=target.unconfirmed,
-        has_served=target.has_served,
+        commit=version.earlier.commit,
+        undone=undone,
+        kept=_kept_entries(past, target, undone) if changes else [],
+        skipped=[each for each in target.passed if each.result is ConfigResult.FAILED],
+        unconfirmed=[each for each in target.passed if each.outcome == ConfigResult.UNKNOWN],
+        has_served=bool(target.entry and target.entry.is_healthy),
         notes=notes,
-        edit=MeshEdit(checkout, changes or up_to_date, [service.id, *others]),
+        edit=MeshEdit(
+            checkout, changes or {service.at.file: checkout.files[service.at.file]}, [service.id, *others]
+        ),
         change=change,
         others=others,
         cautions=cautions,
-        is_serving_previous=service.id in on_previous,
-        follows_rollback=target.follows_rollback,
+        is_serving_previous=is_serving_previous,
     )
 
 
-def _target_before_last_change(
-    checkout: Checkout, service: Assignment, status: MeshStatus | None, history: Iterable[HistoryEntry]
-) -> RollbackTarget:
-    try:
-        target = previous_target(checkout, service, status)
-    except RefusedError:
-        check_last_change(checkout, service, history, None, status)  # its refusal says more
-        raise
-    check_last_change(checkout, service, history, target, status)
-    return target
+def _undone_commits(
+    checkout: Checkout, service: Assignment, version: EarlierVersion, changes: Changes
+) -> list[CommitSummary]:
+    """Return the commits since `version` with an edit that `changes` undo, newest first."""
+    paths = sorted({*changes, assignment_path(version.ran_as)})
+    options = ("--first-parent", "--no-show-signature", "--format=%H%x00%an%x00%s")
+    log = git_output(checkout.folder, "log", *options, f"{version.earlier.commit}..HEAD", "--", *paths) or ""
+    candidates = [CommitSummary(*line.split("\0", 2)) for line in log.split("\n") if line]
+
+    def files_restored_from(commit: str) -> object:
+        try:
+            return [
+                *map(version_at(checkout, service, commit, any_identity=True).restored.files.get, changes)
+            ]
+        except CommandError:
+            return commit  # it differs from every other
+
+    # A commit may have edited only what stays in these files, such as a stop or another service's setting.
+    after = [*(files_restored_from(each.id) for each in candidates), [*changes.values()]]
+    return [each for each, (new, old) in zip(candidates, pairwise(after), strict=True) if new != old]
+
+
+def _kept_entries(
+    past: ServicePast, target: RollbackTarget, undone: Sequence[CommitSummary]
+) -> list[HistoryEntry]:
+    history, ids = past.history, {each.id for each in undone}
+    return [
+        history.with_commits(each) for each in target.later if ids.isdisjoint(history.deployed_with(each))
+    ]
+
+
+def _unfetched_history(checkout: Checkout) -> Iterator[str]:
+    if checkout.fetch_failed:
+        from gitmesh.app.workspace.known_deployments import describe_unfetched_history  # lazy: only offline
+
+        yield describe_unfetched_history(checkout.folder, checkout.mesh.branch, checkout.files)
+
+
+def _wider_effects(
+    past: ServicePast, others: Sequence[str], undone: Sequence[CommitSummary]
+) -> Iterator[str]:
+    """Yield what the operator may not expect the rollback to change."""
+    deployed = next(iter(past.approvals.values()), None)
+    if undone and deployed and not is_ancestor(past.checkout.folder, undone[0].id, deployed):
+        yield f"this undoes {undone[0].id[:7]}, which is not deployed yet"
+    if others:
+        yield f"this also changes {', '.join(others)}"
+
+
+def _serving_mesh(past: ServicePast) -> dict[str, Mesh]:
+    """Return the mesh from which a service runs whose node has rejected the deployed version, by its ID."""
+    id_, checkout = past.service.id, past.checkout
+    entry = next((each for each in past.entries if each.is_healthy and each.service == id_), None)
+    return {id_: open_mesh(checkout.folder, entry.commit, like=checkout).mesh} if entry else {}
 
 
 def describe_config(checkout: Checkout, id_: str, commit: str) -> str:
@@ -159,12 +191,6 @@ def describe_config(checkout: Checkout, id_: str, commit: str) -> str:
     return f"{commit[:7]} ({day}, {label_subject(subject.strip(), edit, commit)})"
 
 
-def _serving_previous(status: MeshStatus | None) -> set[str]:
-    """Return the services that report serving a version from before the deployed one."""
-    versions = serving_versions(status) if status else {}
-    return {id_ for id_, serving in versions.items() if serving is Serving.PREVIOUS}
-
-
 def _check_not_removed(checkout: Checkout, name: str) -> None:
     """Raise RefusedError if a commit removed the service. `gitmesh add` would lose its settings."""
     if checkout.assignments_of(module_of(name)):
@@ -181,20 +207,38 @@ def _check_not_removed(checkout: Checkout, name: str) -> None:
             )
 
 
-def _changes_between(old: Checkout, new: Checkout) -> Changes:
-    return old.differing({path: new.files.get(path) for path in sorted({*old.files, *new.files})})
+def _changes_to(restored: Checkout, current: Checkout, service: Assignment) -> Changes:
+    """Return the files that differ in `restored`. Raises CommandError if they have uncommitted edits."""
+    paths = sorted({*current.files, *restored.files})
+    changes = current.differing({path: restored.files.get(path) for path in paths})
+    if changes and has_uncommitted(current.folder, *changes):
+        raise CommandError(
+            f"rolling back {service.id} would overwrite uncommitted edits; nothing was written",
+            f"git stash push --include-untracked -- {shlex.join(changes)}",
+        )
+    return changes
 
 
 def _check_data_versions(restored: Checkout, service: Assignment) -> None:
     """Raise RefusedError if the earlier image cannot read the service's upgraded data."""
     for each in restored.resolve()[1]:
         if each.code is Code.UPGRADE_UNSAID and _is_about(each.subject, service.id):
+            has_backups = restored.mesh.backup is not None
+            lacking = (
+                "if you have none" if has_backups else "backups are off, so there is none; for other ways"
+            )
             raise RefusedError(
                 f"{service.id}: {each.message}\n"
                 "the data must go back with the image, which needs a restore point from before the upgrade\n"
-                f"if you have none, or the data was not migrated, see `gitmesh explain {each.code}`",
-                f"gitmesh restore {service.id} --at TIME",
+                f"{lacking}, or if the data was not migrated, see `gitmesh explain {each.code}`",
+                f"gitmesh restore {service.id} --at TIME" if has_backups else None,
             )
+
+
+def _restore_advice(change: PlannedChange, id_: str, purpose: str) -> str:
+    if change.head.mesh.backup is None:
+        return "backups are off, so the data cannot be restored"
+    return f"{purpose}, which discards newer data, run: gitmesh restore {id_} --at TIME"
 
 
 def _is_about(subject: str, id_: str) -> bool:
@@ -202,24 +246,17 @@ def _is_about(subject: str, id_: str) -> bool:
     return subject == id_ or subject.startswith((f"{id_}.", f"{id_} "))
 
 
-def _other_services(checkout: Checkout, restored: Checkout, from_deployed: MeshPlan, id_: str) -> list[str]:
-    """Return the other services that change, except providers that only adjust to the service `id_`."""
-    before, after = checkout.resolve()[0], restored.resolve()[0]
-    # The plan from the deployed commit would include other people's undeployed changes.
-    plan = plan_between(checkout, restored) or from_deployed
-    providers = {*before.record.of(id_).providers.values(), *after.record.of(id_).providers.values()}
-    leads = all_copies(after.record) | all_copies(before.record)
-    for cause in plan.causes:
-        providers -= {leads.get(each.assignment, each.assignment) for each in cause.touches}
-    affected = {leads.get(each, each) for each in plan.affected}
-    return sorted(each for each in affected - providers - {id_} if module_of(each) != "mesh")
+def _other_services(checkout: Checkout, restored: Checkout, id_: str) -> list[str]:
+    """Return the other services whose revisions change."""
+    if checkout.revisions is None:
+        # The deployed commit is the only baseline, although other people's undeployed changes then count.
+        checkout = open_mesh(checkout.folder, checkout.deployed_commit() or "HEAD", like=checkout)
+    altered = altered_revisions(checkout.revisions or {}, restored.revisions or {})
+    return sorted(each for each in altered.keys() - {id_} if module_of(each) != "mesh")
 
 
 def _data_cautions(
-    change: PlannedChange,
-    services: Collection[str],
-    on_previous: Collection[str],
-    serving: Mapping[str, Mesh],
+    change: PlannedChange, services: Collection[str], serving: Mapping[str, Mesh]
 ) -> Iterator[str]:
     """Yield the risks to the data of `services`. Raises RefusedError if the plan would move their data.
 
@@ -234,8 +271,6 @@ def _data_cautions(
                 )
             if step.verb in _DATA_RISKS:
                 yield "; ".join((f"the data of {id_} is affected: {step.verb} {step.subject}", *step.why))
-        if id_ in on_previous:
-            continue  # an earlier image already runs on this data
         current = _running_module(serving.get(id_, change.base.mesh), id_)
         restored = _running_module(change.head.mesh, id_)
         if _has_data(change, id_) and current and restored and _replaces_migrating_image(current, restored):
@@ -243,7 +278,7 @@ def _data_cautions(
             image = f"the serving version {tags}" if id_ in serving else "the current image"
             yield (
                 f"if {image} has migrated the data of {id_}, the earlier image may damage it; "
-                f"to reset both instead, which discards newer data, run: gitmesh restore {id_} --at TIME"
+                + _restore_advice(change, id_, "to reset both instead")
             )
 
 
@@ -263,7 +298,7 @@ def _rejected_release_jobs(change: PlannedChange, id_: str, status: MeshStatus |
     if has_job and _has_data(change, id_) and _replaces_migrating_image(rejected, restored):
         yield (
             f"the rejected version has run a release job, whose changes to the data of {id_} stay; "
-            f"to undo them too, which discards newer data, run: gitmesh restore {id_} --at TIME"
+            + _restore_advice(change, id_, "to undo them too")
         )
 
 
