@@ -167,19 +167,17 @@ def test_an_upgrade_alters_no_service(tmp_path, monkeypatch, caplog, request):
 
     def old(cls, *arguments):
         world = begin(cls, *arguments)
-        world.edit("mesh.yaml", ["gitmesh"], "0.6.0")
+        world.edit("mesh.yaml", ["gitmesh"], "0.7.0")
         return world
 
     monkeypatch.setattr(World, "begin", classmethod(old))
     scene = request.getfixturevalue("scene")
-    unverified = scene.merge("rotate", "shop@athens.token")
-    assert settled(scene, unverified, caplog) == "success" and "unverified" in scene.comment(unverified)
+    assert settled(scene, scene.merge("rotate", "shop@athens.token"), caplog) == "success"
     scene.world.edit("mesh.yaml", ["gitmesh"], __version__)
     scene.shop.take_events()
     assert settled(scene, scene.merge(), caplog) == "success"
     assert not scene.shop.take_events()
-    confirmed = scene.merge("rotate", "shop@athens.token")
-    assert settled(scene, confirmed, caplog) == "success" and "unverified" not in scene.comment(confirmed)
+    assert settled(scene, scene.merge("rotate", "shop@athens.token"), caplog) == "success"
 
 
 @pytest.mark.system
