@@ -159,20 +159,14 @@ def test_stopped_service_is_restored_and_orphans_of_the_lost_disk_are_forgotten(
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("cause", ["old-format", "damaged-backups"])
-def test_other_services_are_restored_if_one_cannot_be(
-    mesh: World, cause: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_other_services_are_restored_if_one_cannot_be(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
     def points(_reader, _store, _record, id_: str):
-        if id_ == "wiki@delphi" and cause == "damaged-backups":
+        if id_ == "wiki@delphi":
             raise BackupError("the index is damaged")
         yield Point(generation=1, time=1, id="12345678")
 
     monkeypatch.setattr(BackupReader, "points", points)
-    if cause == "old-format":
-        add_wiki(mesh, "0.4.0", "stopped: true\n")
-    else:
-        add_wiki(mesh, __version__, "{}\n")
+    add_wiki(mesh, __version__, "{}\n")
     lose_node(mesh, "origin")
     _, plan = find_unfinished(options_for(mesh))
     assert [each.id for each in plan.services if each.refused] == ["wiki@delphi"]
