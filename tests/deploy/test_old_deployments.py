@@ -8,6 +8,7 @@ import pytest
 
 from gitmesh.app.checks.plan import plan_revisions
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.converted_files import upgrade_changes
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.service_changes import Snapshot, has_new_settings
@@ -20,7 +21,7 @@ from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.document_bytes import read_slice
 from tests.formats import CURRENT_RELEASE
 from tests.world import NODES, World, git
-from tests.years.released import CALLER, RELEASES, unpack
+from tests.years.released import RELEASES, unpack
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
@@ -59,10 +60,10 @@ def test_change_of_format_edits_no_service(world: World) -> None:
 
 def test_plan_of_the_upgrade_changes_no_service(world: World) -> None:
     assert not plan_revisions(world.mesh, None, None, print).plan.nodes
-    world.edit("mesh.yaml", ["gitmesh"], CURRENT_RELEASE)
+    for path, blob in upgrade_changes(open_mesh(world.mesh)).items():
+        world.write(path, blob.decode())
     plan = plan_revisions(world.mesh, None, None, print).plan
-    # The real upgrade also rewrites the booleans of the caller.
-    assert plan.changed - {CALLER} == {f"mesh@{node}" for node in NODES}
+    assert plan.changed == {f"mesh@{node}" for node in NODES}
     assert not plan.risks and not plan.rollout.rollouts
 
 
