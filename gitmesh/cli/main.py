@@ -124,7 +124,7 @@ EVERYDAY = {
     "deploy": "Show the plan of your edits, ask, and deploy them.",
     "sync": "Deploy main now and wait until it is healthy.",
     "history": "List deployments with their version and outcome.",
-    "rollback": "Return a service to its previous configuration.",
+    "rollback": "Return a service to its last healthy configuration.",
     "stop": "Stop a service, keeping its data.",
     "resume": "Start a stopped or paused service.",
     "move": "Move a service to another node, or rename a module.",

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from gitmesh import __version__
 from gitmesh.app.checks.trust_roots import root_warnings
 from gitmesh.app.edits.save_edits import next_step
 from gitmesh.app.errors import UsageError
@@ -306,7 +307,7 @@ def recovery(
         _sign_and_print(checkout, edit_recovery_keys(checkout, added, removed), keys, yes, form)
 
 
-@trust.command(epilog="Example: gitmesh trust client 0.8.0 --key root.key")
+@trust.command(epilog=f"Example: gitmesh trust client {__version__} --key root.key")
 @click.argument("release")
 @signing_options
 def client(release: str, keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str) -> None:

@@ -54,7 +54,7 @@ def publish_and_sync(repo: Path | None, form: str, names: Sequence[str], minutes
         return replace(awaiting_merge(clone, proposal), exit_code=0) if proposal else unchanged
     if proposal:
         return awaiting_merge(clone, proposal)
-    synced = _sync_pushed(repo, clone, paths, form, names, minutes)
+    synced = _sync_pushed(repo, clone, paths, form=form, names=names, minutes=minutes)
     return synced if names else _naming_unassigned(synced, clone, paths)
 
 
@@ -80,6 +80,7 @@ def _sync_pushed(
     repo: Path | None,
     clone: OperatorClone,
     paths: Sequence[str],
+    *,
     form: str,
     names: Sequence[str],
     minutes: int,
