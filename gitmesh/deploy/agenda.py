@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.deploy.blockers import UPGRADE_COMMAND, find_blocker, find_reader_blocker
+from gitmesh.deploy.blockers import find_blocker, find_reader_blocker
 from gitmesh.deploy.content import bound_files
 from gitmesh.deploy.pending import (
     WARN_BEFORE,
@@ -32,7 +32,7 @@ from gitmesh.deploy.rebuild_approval import (
 )
 from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.deploy.resolve_commit import compose_or_refuse
-from gitmesh.repo.conversions.releases import is_old_format, is_old_mesh
+from gitmesh.repo.conversions.releases import is_old_mesh
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.trust.counters import IMPLAUSIBLE_SEQ
 from gitmesh.trust.documents import Approval, Role, Root, SourceCommit
@@ -234,18 +234,17 @@ class Reviewer(Struct, frozen=True):
             raise UnresolvedMainError(refusals, state.tree.files)
         if awaited := find_blocker(state):
             raise UnsignableError(f"main cannot be approved yet: {awaited.message}", awaited.command)
-        if is_old_mesh(state.mesh, state.record) and is_old_format(state.record.formats):
-            raise UnsignableError(
-                "an old controller cannot reproduce this approval; upgrade the mesh and then approve main, "
-                "or approve with the gitmesh release that the controller runs",
-                UPGRADE_COMMAND,
-            )
         composed, refusals = compose_or_refuse(resolution, state.tree.files)
         if refusals:
             raise UnresolvedMainError(refusals, state.tree.files)
         files = bound_files(composed)
         if unreadable := find_reader_blocker(self.origin, state, files):
-            raise UnsignableError(unreadable.message, unreadable.command)
+            message = unreadable.message
+            if is_old_mesh(state.mesh, state.record):
+                message += (
+                    "\nIf the controller still runs an earlier release, you can approve with that instead"
+                )
+            raise UnsignableError(message, unreadable.command)
         approval = self._new_approval(state, base, files, state.source, pending)
         if base.covers(state, approval) and not self._needs_reapproval(remote_state, base):
             return None

@@ -87,7 +87,9 @@ def _outdated_nodes_blocker(origin: Origin, state: RemoteState) -> Blocker | Non
         return None
     clients = ", ".join(f"{node} runs {client}" for node, client in sorted(behind.items()))
     message = f"this deploy needs gitmesh {FORMAT}, but {clients}; upgrade or pause each listed node"
-    return Blocker(message, UPGRADE_COMMAND, refused=True)
+    # An old mesh's change cannot wait for the whole upgrade, which may need fixes on main.
+    nodes = sorted(behind) if names_old_release(state.mesh) else []
+    return Blocker(message, " ".join([UPGRADE_COMMAND, *nodes]), refused=True)
 
 
 def _old_mesh_blocker(state: RemoteState) -> Blocker | None:

@@ -18,7 +18,13 @@ from gitmesh.app.upgrade import nodes as upgrade_nodes
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assess.verdict import Outcome
 from gitmesh.core.model.ids import node_of
+from gitmesh.deploy.confirmed_facts import with_reports
+from gitmesh.deploy.pending import build_approval
+from gitmesh.deploy.rebuild_approval import current_base
+from gitmesh.deploy.run import DeployResult
+from gitmesh.trust.document_bytes import sign_document
 from gitmesh.trust.secret import Secret
+from tests.deploy.operators import ADA, BOB, appoint_approvers
 from tests.host.servers import ADDRESS, free_port, temporary_server
 from tests.real import require
 from tests.world import World
@@ -97,6 +103,21 @@ def running(world: World, kind: type[ReleasedMesh] = ReleasedMesh) -> Iterator[R
         house.expose_to_podman("sparta", sparta, password)
         house.fetch()
         yield house
+
+
+def require_approval(world: World) -> None:
+    """Make ADA and BOB the approvers of the deployed files, as the archive's release would have."""
+    appoint_approvers(world)
+    controller = world.controller()
+    state = with_reports(controller._remote, controller._remote.fetch_state())
+    base, root = current_base(state), state.trusted.root
+    approval = build_approval(
+        base.files, state.source, root, seq=base.number, prev=base.digest, now=world.now
+    )
+    signed = sign_document(approval, [ADA, BOB])
+    controller._publish(
+        state, DeployResult(state.commit, 0, (), {}), base.files, approval, signed, rollout=None
+    )
 
 
 def run_upgrade(house: ReleasedMesh, *options: str, deploys: bool = True) -> dict[str, object]:

@@ -17,13 +17,13 @@ from gitmesh.app.workspace.converted_files import upgrade_changes
 from gitmesh.app.workspace.old_mesh import UpgradeNeededError, require_permitted_edit
 from gitmesh.core.model.format_versions import FORMAT
 from gitmesh.core.model.ids import node_of
-from gitmesh.deploy.agenda import Reviewer
-from gitmesh.deploy.remote_state import Origin
+from gitmesh.deploy.agenda import UnsignableError
 from gitmesh.repo.yaml.edit import put
 from gitmesh.trust.document_bytes import read_slice
+from tests.deploy.operators import ADA, BOB, approve
 from tests.world import DAY, git
 from tests.years.released import HERE, RELEASES
-from tests.years.released_mesh import ReleasedMesh, attempt_upgrade, run_upgrade
+from tests.years.released_mesh import ReleasedMesh, attempt_upgrade, require_approval, run_upgrade
 from tests.years.scenarios import HOST_JOB, MOVED, MOVING, UNFINISHED, without_database
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -39,6 +39,7 @@ CHANGES = [
     ("rotate", "gitea.database"),
     ("add", "miniflux", "--node=athens", "--yes"),
     ("node", "add", "thebes", "--address=127.0.0.14"),
+    ("catalogue", "update"),
 ]
 
 
@@ -114,18 +115,34 @@ def test_party_of_a_transfer_is_not_upgraded(tmp_path: Path, monkeypatch: pytest
     assert {each["version"] for each in result["nodes"]} == {OLD_RELEASES[-1]}
 
 
-def test_operators_sign_only_renewals_and_the_upgrade(tmp_path: Path) -> None:
-    house = without_database(OLD_RELEASES[-1], tmp_path, HERE)
-    world = house.world
-    world.round()
+def test_operators_sign_a_revocation_without_the_upgrade(tmp_path: Path) -> None:
+    house = without_database(HOST_JOB, tmp_path)
+    world, old = house.world, deployed_format(house)
+    require_approval(world)
     house.run("node", "revoke", "athens", "--yes")
     house.publish("Revoke athens")
-    reviewer = Reviewer(Origin(tmp_path / "operator.git", world.origin, world.now))
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Reviewer, "_check_approver", lambda *_: None)  # the archive approves by merging
-        assert reviewer.fetch_agenda().refused.command == UPGRADE
-        run_upgrade(house, deploys=False)
-        assert reviewer.fetch_agenda().newest.resolution.mesh.nodes["athens"].state == "revoked"
+    with pytest.raises(UnsignableError) as unreadable:
+        approve(world, ADA)
+    assert unreadable.value.command == f"{UPGRADE} delphi sparta"
+
+    run_upgrade(house, "delphi", "sparta")
+    approve(world, ADA)
+    assert world.deploy().held and deployed_format(house) == old
+    approve(world, BOB)
+    assert world.deploy().held is None
+    assert read_slice(world.joined()["nodes/athens/slice.json"]).state == "revoked"
+    assert open_mesh(world.mesh).mesh.gitmesh != __version__
+
+
+def test_operators_sign_no_other_change(tmp_path: Path) -> None:
+    world = without_database(HOST_JOB, tmp_path).world
+    require_approval(world)
+    world.round()
+    world.edit("mesh.yaml", ["timezone"], "Europe/Athens")
+    world.commit_push()
+    with pytest.raises(UnsignableError) as refused:
+        approve(world, ADA)
+    assert refused.value.command == UPGRADE
 
 
 def test_upgrade_plans_the_changes_that_it_deploys_too(tmp_path: Path) -> None:
@@ -203,7 +220,7 @@ def test_revocation_is_deployed_once_the_other_nodes_can_read_it(release: str, t
     house.run("node", "revoke", "athens", "--yes")
     house.publish("Revoke athens")
     held = world.deploy().held
-    assert (held.refused, held.command, deployed_format(house)) == (True, UPGRADE, old)
+    assert (held.refused, held.command, deployed_format(house)) == (True, f"{UPGRADE} delphi sparta", old)
 
     for node in ("delphi", "sparta"):
         world.pull(node)

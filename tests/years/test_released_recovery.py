@@ -9,18 +9,20 @@ from pathlib import Path
 import pytest
 
 from gitmesh import __version__
+from gitmesh.app.errors import CommandError
 from gitmesh.app.recover.plan import RecoverOptions, prepare_recovery
 from gitmesh.app.recover.stages import MeshRecovery
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.restic import BackupStorage
+from tests.deploy.operators import ADA, BOB, approve
 from tests.host.backup.cheap_keys import cheapen_existing_keys
 from tests.host.backup.storage_servers import rest_storage
 from tests.world import World
 from tests.years.backed_up_mesh import NEW_MACHINE, BackedUpMesh
 from tests.years.operated_mesh import VAULT
 from tests.years.released import BACKUP_RELEASES, BACKUPS, KEPT, STORAGE, STORAGE_PORT, unpack
-from tests.years.released_mesh import ReleasedMesh, run_upgrade, running
+from tests.years.released_mesh import ReleasedMesh, require_approval, run_upgrade, running
 
 pytestmark = [pytest.mark.integration, pytest.mark.real]
 
@@ -48,7 +50,13 @@ class LostMesh(ReleasedMesh, BackedUpMesh):
             lost=lost,
         )
         started = prepare_recovery(options, storage, lambda _: None, lambda *_: None)
-        MeshRecovery(*started, options, lambda _: None).run(0, self.told.append)  # Caddy never starts
+        recovery = MeshRecovery(*started, options, lambda _: None)
+        if not world.trusted_root().roles.merges:
+            with pytest.raises(CommandError):  # it stops until the new keys are approved
+                recovery.run(0, self.told.append)
+            approve(world, ADA, BOB)
+            self.deploy()
+        recovery.run(0, self.told.append)  # Caddy never starts
 
 
 def redirect_origin(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -86,3 +94,21 @@ def test_mesh_is_recovered_beside_an_old_node_and_then_upgraded(
         assert open_mesh(world.mesh).record.gitmesh == __version__
         assert gitea.secrets()[gitea.key] == secrets[gitea.key]
         assert gitea.kept() == {KEPT}
+
+
+def test_operators_approve_the_recovery(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    world = unpack(BACKUP_RELEASES[0], tmp_path, BACKUPS)
+    cheapen_existing_keys(monkeypatch, tmp_path / STORAGE)
+    redirect_origin(world, monkeypatch)
+    require_approval(world)
+    with ExitStack() as stack:
+        house = stack.enter_context(running(world, LostMesh))
+        storage = stack.enter_context(rest_storage(tmp_path / STORAGE, port=STORAGE_PORT))
+        house.install(stack).setattr(BackupJob, "due_times", lambda _: {})
+
+        house.lose_and_recover(storage)
+        house.settle()
+
+        assert world.trusted_root().roles.vault.epoch == 2
+        assert open_mesh(world.mesh).fetched().record.gitmesh == __version__
+        assert house.gitea().kept() == {KEPT}

@@ -24,6 +24,7 @@ from gitmesh.app.edits.save_edits import name_change, next_step, write_changes
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.old_mesh import require_upgraded
 from gitmesh.catalogue.lint import Exemption, LintResult
 from gitmesh.cli import completers
 from gitmesh.cli.change_options import edit_options
@@ -297,6 +298,7 @@ def _review_and_write(
     """Prepare a change, show it, ask for confirmation, write it and print the result."""
     from gitmesh.app.images.bundled import superseded_image_notes
 
+    require_upgraded(checkout)
     try:
         change = prepare()
     except CatalogueRefusedError as error:
