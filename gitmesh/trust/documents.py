@@ -548,7 +548,7 @@ class Enrol(Struct, frozen=True):
     """An enrolment request: a node's public keys, signed by its new key and its token's key.
 
     `git` is set if the node reaches git over SSH, and `wireguard` if it joins the mesh's network.
-    `arch` is the output of `uname -m`, if the token asks for it.
+    `arch` is the output of `uname -m`. A renewal omits it.
     """
 
     KIND: ClassVar[DocumentKind] = DocumentKind.ENROL

@@ -26,8 +26,7 @@ FILE = "enrol.json"
 """The request's file name in its mailbox ref."""
 LIMIT = 16 << 10
 """The maximum size of an enrolment request in bytes."""
-_TOKEN_PREFIX = "gitmesh-enrol-1"  # noqa: S105 - a public prefix
-_TOKEN_PREFIX_0_7 = "gitmesh-enrol-2"  # noqa: S105 - a public prefix
+_TOKEN_PREFIX = "gitmesh-enrol-2"  # noqa: S105 - a public prefix
 _MAX_TOKEN_CHARS = 256
 """Enough for the prefix, a 63-character node name and a base64 key."""
 _CONSONANTS, _VOWELS = "bdfghjklmnprstvz", "aiou"
@@ -40,12 +39,10 @@ class Token(Struct, frozen=True):
 
     node: str
     key: SigningKey
-    asks_arch: bool = False
-    """Whether the enrolment must state the machine's architecture."""
 
     @classmethod
-    def generate(cls, node: str, *, asks_arch: bool = False) -> Self:
-        return cls(node, SigningKey.generate(), asks_arch)
+    def generate(cls, node: str) -> Self:
+        return cls(node, SigningKey.generate())
 
     @classmethod
     def parse(cls, given: Secret) -> Self:
@@ -56,20 +53,20 @@ class Token(Struct, frozen=True):
         except (ValueError, NotCanonicalError):
             start, node, seed = "", "", b""
         if (
-            start not in (_TOKEN_PREFIX, _TOKEN_PREFIX_0_7)
+            start != _TOKEN_PREFIX
             or len(seed) != KEY_BYTES
             or not re.fullmatch(r"[a-z0-9-]{1,63}", node, re.ASCII)
         ):
             raise InvalidKeyError(
-                "not an enrolment token: expected `gitmesh-enrol-N:NODE:` followed by base64"
+                f"not an enrolment token: expected `{_TOKEN_PREFIX}:NODE:` followed by base64"
             )
-        return cls(node, SigningKey(seed), asks_arch=start == _TOKEN_PREFIX_0_7)
+        return cls(node, SigningKey(seed))
 
     @property
     def text(self) -> Secret:
         """Return the token's text form, to be copied to the machine."""
         seed = self.key.to_file().decode("ascii").strip().partition(":")[2]
-        return Secret(f"{_TOKEN_PREFIX_0_7 if self.asks_arch else _TOKEN_PREFIX}:{self.node}:{seed}")
+        return Secret(f"{_TOKEN_PREFIX}:{self.node}:{seed}")
 
 
 def make_enrolment(

@@ -105,14 +105,14 @@ def test_enrolment_is_read_from_line_or_file() -> None:
 def test_token_round_trips_as_text() -> None:
     again = Token.parse(Secret(b" " + TOKEN.text.reveal() + b"\r\n"))
     assert (again.node, again.key.public_text) == ("athens", KNOWN)
-    assert TOKEN.text.text().startswith("gitmesh-enrol-1:athens:")
+    assert TOKEN.text.text().startswith("gitmesh-enrol-2:athens:")
 
 
 @pytest.mark.rule("C10")
 @pytest.mark.parametrize(
     "text",
-    [b"", b"GMCANARY", b"gitmesh-enrol-1:athens:GMCANARY", b"gitmesh-enrol-3:athens:" + b"A" * 43 + b"=",
-     b"gitmesh-enrol-1:../x:" + b"A" * 43 + b"=", b"\xff", b"a:b:c:d"],
+    [b"", b"GMCANARY", b"gitmesh-enrol-2:athens:GMCANARY", b"gitmesh-enrol-1:athens:" + b"A" * 43 + b"=",
+     b"gitmesh-enrol-2:../x:" + b"A" * 43 + b"=", b"\xff", b"a:b:c:d"],
 )  # fmt: skip
 def test_invalid_token_is_rejected_without_echo(text: bytes) -> None:
     with pytest.raises(InvalidKeyError) as raised:

@@ -112,7 +112,7 @@ def issue_token(checkout: Checkout, file: NodeFile, token_file: Path | None) -> 
     The token is also saved to `token_file`, if given. Raises CommandError, RefusedError and OSError.
     """
     sha256 = first_root_digest(checkout.folder)
-    token = Token.generate(file.name, asks_arch=True)
+    token = Token.generate(file.name)
     file = file.put({"enrol": token.key.public_text})
     after = file.check(checkout)
     if token_file is not None:

@@ -130,7 +130,7 @@ def enrol_with_token(
     if wireguard:
         keys = replace(keys, wireguard=_wireguard_key(request.root))
     sign = read_installation(request.root).sign()
-    arch = platform.machine() if token.asks_arch else None
+    arch = platform.machine()
     document = make_enrolment(
         mesh, request.node, keys, sign=sign, known=token.key, issued=int(time.time()), arch=arch
     )
