@@ -79,6 +79,10 @@ MAY_NAME_RELEASES: Mapping[str, str] = {
     "gitmesh.repo.conversions": "reads what earlier releases stored",
     "gitmesh.core.model.format_versions": "names the current format, and recognises the previous release",
 }
+MAY_READ_MESSAGES: Mapping[str, str] = {
+    "gitmesh.assess.reported_facts": "turns a report's frozen phrases into typed facts",
+    "gitmesh.assess.message_layout": "arranges messages for display",
+}
 RELEASE = re.compile(r"(?<![\w.:@/-])0\.[1-9]\.0(?![\w-]|\.\d)")
 TERMINAL_CALLS = frozenset({"print", "input", "sys.exit", "sys.stdout.write", "sys.stderr.write"})
 KEYWORDS_FROM = 6
@@ -258,6 +262,26 @@ def release_names(module: str, tree: ast.AST) -> Iterator[str]:
             yield f"{module}:{line}: names a release; give the comparison a name in gitmesh.repo.conversions"
 
 
+def message_inspection(module: str, tree: ast.AST) -> Iterator[str]:
+    """Report judgements that read a message. They may only quote one, or store it in a new object."""
+    if top_package(module) != "assess" or module in MAY_READ_MESSAGES:
+        return
+    for line, name in imports(tree, module.rpartition(".")[0]):
+        if re.match(r"gitmesh\.(core\.model\.frozen_text($|\.[a-z])|text\.program_errors\.[A-Z])", name):
+            yield f"{module}:{line}: inspects a message with {name}; add a field to ConditionFacts"
+    for node in nodes(tree):
+        for each in ast.iter_child_nodes(node):
+            if isinstance(each, ast.Attribute) and each.attr == "message" and not _only_quotes(node):
+                yield f"{module}:{each.lineno}: inspects a message; add a field to ConditionFacts"
+
+
+def _only_quotes(parent: ast.AST) -> bool:
+    if isinstance(parent, ast.Call):
+        name = ast.unparse(parent.func)
+        return name == "bool" or (name.isidentifier() and name[0].isupper())
+    return isinstance(parent, ast.FormattedValue | ast.Tuple | ast.List | ast.keyword)
+
+
 def comment_violations(module: str, source: str) -> Iterator[str]:
     """Report to-do comments and checker suppressions that give no reason."""
     if not re.search("TODO|FIXME|XXX|noqa|type: ignore", source):  # tokenising is slow
@@ -296,6 +320,7 @@ def broken_rules(module: str, source: str) -> list[str]:
             positional_constructors,
             joined_placeholders,
             release_names,
+            message_inspection,
         )
         for each in check(module, tree)
     ]
@@ -348,7 +373,14 @@ def test_only_the_vault_makes_secrets() -> None:
 
 def test_exempt_modules_exist() -> None:
     """Reject stale exemptions, which would apply to any new module with the same name."""
-    exempt = {*MAY_WRITE, *MAY_BE_RANDOM, *MAY_COMMIT, *MAY_HANDLE_MARKS, *MAY_NAME_RELEASES}
+    exempt = {
+        *MAY_WRITE,
+        *MAY_BE_RANDOM,
+        *MAY_COMMIT,
+        *MAY_HANDLE_MARKS,
+        *MAY_NAME_RELEASES,
+        *MAY_READ_MESSAGES,
+    }
     assert exempt <= source_by_module().keys()
 
 
@@ -382,6 +414,11 @@ BAD = [
     ("gitmesh.host.a", "can_read(formats, '0.4.0')", "names a release"),
     ("gitmesh.app.a", "x = f'{key} needs gitmesh 0.7.0.'", "names a release"),
     ("gitmesh.app.a", "from gitmesh.repo.conversions.releases import predates", "names a release"),
+    ("gitmesh.assess.a", "hosts.intersection(each.message.split())", "inspects a message"),
+    ("gitmesh.assess.a", "'lost' in each.message", "inspects a message"),
+    ("gitmesh.assess.a", "LOST.search(each.message)", "inspects a message"),
+    ("gitmesh.assess.a", "text = each.message", "inspects a message"),
+    ("gitmesh.assess.a", "from gitmesh.core.model.frozen_text import parse_pause", "inspects a message"),
     ("gitmesh.repo.git.a", "x = 1  # TODO later", "to-do comment"),
     ("gitmesh.repo.git.a", "import os  # noqa: F401", "without a reason"),
     ("gitmesh.repo.git.a", "import os  # noqa", "without a reason"),
@@ -405,6 +442,7 @@ GOOD = [
     ("gitmesh.host.node.a", "'a'.replace('b', 'c')\nopen('a')\nopen('a', 'rb')\npath.open('rb')"),
     ("gitmesh.host.node.a", "import os\nos.open('a', os.O_RDONLY)\nos.open(os.devnull, os.O_WRONLY)"),
     ("gitmesh.vault.generate", "import secrets"),
+    ("gitmesh.assess.a", "Gap(kind, each.message, f'failed: {each.message}')"),
     ("gitmesh.repo.conversions.a", "x = '0.4.0'"),
     ("gitmesh.host.a", "'''Points of 0.3.0 lack it.'''\nx = ('10.7.0.11', '0.0.0.0', 'app:0.2.0')"),
     ("gitmesh.repo.git.a", "import os  # noqa: F401 - named by a plug-in"),

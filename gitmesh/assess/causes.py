@@ -6,12 +6,12 @@ only the database as the cause.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.assess.message_layout import comparable_message
 from gitmesh.assess.status import (
     APPLIED,
     FAILED,
@@ -23,16 +23,7 @@ from gitmesh.assess.status import (
     NodeStatus,
 )
 from gitmesh.assess.uses import Use, describe_losses
-from gitmesh.core.data.command_guard import GUARDED
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
-from gitmesh.core.model.frozen_text import (
-    find_assignments,
-    has_command_for_node,
-    is_admin_rejected,
-    is_vault_error,
-    needs_vault_recovery,
-    parse_unreachable,
-)
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.core.model.trait import Trait
@@ -89,11 +80,6 @@ def subject_node(subject: str) -> str:
     return subject.rpartition("@")[2].partition(".")[0]
 
 
-def without_node(text: str, node: str) -> str:
-    """Return `text` without the node's name, for comparing messages across nodes."""
-    return re.sub(rf"\b{re.escape(node)}\b", "", text) if node in text else text
-
-
 def causes_of(status: MeshStatus) -> list[Cause]:
     """Return the mesh's root causes, with failures before waits."""
     found = list(dict.fromkeys(_collect_conditions(status)))
@@ -131,16 +117,13 @@ def fold_causes(causes: Iterable[Cause]) -> list[Cause]:
     for each in causes:
         condition = each.condition
         node = subject_node(condition.subject)
-        words = re.sub(r"\b[\d.:-]{5,}\b", "", without_node(condition.message, node))
         is_rollout = condition.reason.has(Trait.ROLLOUT) and node == condition.subject
-        if is_rollout or GUARDED.search(condition.message) or has_command_for_node(condition.message, node):
-            words = f"{condition.subject}: {condition.message}"
         key = (
             condition.subject.rpartition("@")[0],
             condition.subject.partition(".")[2],
             condition.reason,
             condition.severity,
-            words,
+            condition if is_rollout else comparable_message(condition, node),
             each.effects,
         )
         groups.setdefault(key, []).append(each)
@@ -206,7 +189,7 @@ def _unreachable_condition(
     # All witnesses may have probed before the target's last pull ended, so it may be reachable by now.
     back = age < patience and all(age - starting < (nodes[each].age or 0) for each in witness_nodes)
     failed = any(each.severity.needs_attention for each in witnesses) and not back
-    message = f"cannot be reached from {join_with_and(witness_nodes)}: {parse_unreachable(first.message)}"
+    message = f"cannot be reached from {join_with_and(witness_nodes)}: {first.facts.detail}"
     return Condition(
         target, first.reason, message, Severity.FAILED if failed else Severity.WAITING, first.since
     )
@@ -288,13 +271,9 @@ class _CauseGraph:
         if reason.has(Trait.DISK_SYMPTOM):
             yield self._find(node, Reason.DISK_FULL)
         of_store = subject == self._vault and reason in (Reason.VAULT_FAILED, Reason.DATA_MISSING)
-        if not needs_vault_recovery(condition.message) and (of_store or is_vault_error(condition.message)):
+        if not condition.facts.needs_vault_recovery and (of_store or condition.facts.is_vault_error):
             yield next(
-                (
-                    each
-                    for each in self._by_subject.get(self._vault, ())
-                    if needs_vault_recovery(each.message)
-                ),
+                (each for each in self._by_subject.get(self._vault, ()) if each.facts.needs_vault_recovery),
                 None,
             )
         if reason in (Reason.DEPLOY_REFUSED, Reason.AWAITS_PULL):
@@ -314,7 +293,7 @@ class _CauseGraph:
             if reason is Reason.AWAITS_BACKEND and subject in self._providers:  # as when it is full
                 yield self._find(subject, Reason.PROVIDER_REFUSED)
             yield next(
-                (each for each in self._by_subject.get(subject, ()) if is_admin_rejected(each.message)), None
+                (each for each in self._by_subject.get(subject, ()) if each.facts.is_admin_rejected), None
             )
             yield from self._provider_outages(subject)
         elif reason is Reason.AWAITS_CERTIFICATE:
@@ -433,8 +412,7 @@ def _build_cause(root: Condition, follow: Sequence[Condition], serves: Sequence[
     if protected and root.reason is Reason.ASSIGNMENT_PAUSED:  # its containers may still be running
         effects.append(f"visitors of {join_with_and(protected)} are denied if it is stopped")
     effects += ["main is not deployed"] * any(each.reason is Reason.AWAITS_DEPLOY for each in follow)
-    blocked = find_assignments(root.message) if root.reason is Reason.FIREWALL_DROPS else []
-    blocked = [each for each in blocked if subject_node(each) == root.subject]
+    blocked = [each for each in root.facts.blocked if subject_node(each) == root.subject]
     affects = dict.fromkeys((*blocked, *(each.consumer for each in broken_uses), *sites, *waiting))
     return Cause(root, tuple(follow), tuple(effects), tuple(affects), unreached=tuple(sites))
 

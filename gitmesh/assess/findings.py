@@ -19,7 +19,6 @@ from gitmesh.assess.status import MeshStatus
 from gitmesh.assess.watchlist import GIT, WatchedSite, Watchlist, sites_of
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.error_excerpt import error_line
-from gitmesh.core.model.frozen_text import names_host
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.service_outcomes import ConfigResult
 from gitmesh.core.model.trait import Trait
@@ -272,7 +271,7 @@ def _describe_with_output(cause: Cause) -> str:
 
 def _names(condition: Condition, site: WatchedSite) -> bool:
     """Return whether the edge's condition about a certificate names the site's host."""
-    return names_host(condition.message, site.url.split("/")[2])
+    return site.url.split("/")[2] in condition.facts.hosts
 
 
 def _kind_of(condition: Condition, status: MeshStatus) -> str:

@@ -12,9 +12,9 @@ from collections.abc import Collection, Iterator, Sequence
 
 from msgspec.structs import replace
 
+from gitmesh.assess.reported_facts import with_certificate_owners, with_facts
 from gitmesh.assess.status import FAILED, HELD, PAUSED, ROLLED_BACK, STARTING, STOPPED, WAITING, NodeFailure
 from gitmesh.core.model.condition import Condition, Reason, pull_failure, waiting_condition
-from gitmesh.core.model.frozen_text import parse_failed_provider, parse_pause
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.text.wording import in_utc
 from gitmesh.trust.documents import ApplyFailure, AssignmentNote, Report, ReportedWait, RunState
@@ -25,10 +25,7 @@ _STATE_NAMES = {RunState.STARTING: STARTING, RunState.HELD: HELD, RunState.STOPP
 def conditions_of(report: Report, vault: str) -> Iterator[Condition]:
     """Yield the conditions in a report of any release. `vault` is the vault's assignment."""
     for one in _conditions_from_lists(report, vault) if report.conditions is None else report.conditions:
-        # Before release 0.7.0, only an edge's waits tell whose certificate is missing.
-        is_unowned = one.reason is Reason.AWAITS_CERTIFICATE and not one.on
-        waits = [each for each in report.waiting if one.message.endswith(each.on)] if is_unowned else []
-        yield from [replace(one, on=assignment_of(each.requirement)) for each in waits] or [one]
+        yield from with_certificate_owners(with_facts(one), report)
     for each in _notes_in_state(report, RunState.HELD):
         yield Condition(each.assignment, Reason.AWAITS_ROLLOUT, f"is held {each.why}")
 
@@ -41,7 +38,7 @@ def _conditions_from_lists(report: Report, vault: str) -> Iterator[Condition]:
         if subject == "vault" and vault.endswith(f"@{report.node}"):
             yield Condition(vault, Reason.VAULT_FAILED, f"cannot generate or seal secrets: {failed.message}")
         elif "@" not in subject:
-            yield pull_failure(report.node, subject, failed.message)
+            yield pull_failure(report.node, subject, detail=failed.message)
         elif requirement:
             yield Condition(
                 subject, Reason.PROVIDER_REFUSED, f"has a problem with {requirement}: {failed.message}"
@@ -91,7 +88,7 @@ def describe_wait(assignment: str, on: str, requirement: str) -> str:
 def failures_of(report: Report, assignments: Collection[str], vault: str) -> list[NodeFailure]:
     """Return the failures outside the node's `assignments`, flagging those that its providers raised."""
     return [
-        NodeFailure(each.subject, each.message, parse_failed_provider(each.message) in assignments)
+        NodeFailure(each.subject, each.message, each.provider in assignments)
         for each in dict.fromkeys(report.failed)
         if _failed_assignment(each, assignments, vault) not in assignments
     ]
@@ -117,7 +114,7 @@ def _failed_assignment(failed: ApplyFailure, assignments: Collection[str], vault
 def _paused_assignments(report: Report) -> Iterator[tuple[str, str]]:
     """Return (assignment, explanation) for each paused assignment."""
     paused = (each for each in report.conditions or () if each.reason is Reason.ASSIGNMENT_PAUSED)
-    return ((each.subject, parse_pause(each.message)) for each in paused)
+    return ((each.subject, with_facts(each).facts.detail) for each in paused)
 
 
 def _notes_in_state(report: Report, *states: RunState) -> Sequence[AssignmentNote]:

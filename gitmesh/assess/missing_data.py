@@ -10,7 +10,6 @@ from gitmesh.assess.backups import backups_of
 from gitmesh.assess.status import REVOKED, MeshStatus
 from gitmesh.core.model.backup import BackupStatus
 from gitmesh.core.model.condition import Condition, Reason
-from gitmesh.core.model.frozen_text import is_data_lost
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.wal import LogState
 from gitmesh.text.wording import iso_time
@@ -18,9 +17,7 @@ from gitmesh.text.wording import iso_time
 
 def lacks_data(condition: Condition) -> bool:
     """Return whether a service's directory, database or bucket is missing."""
-    if condition.reason is Reason.PROVIDER_REFUSED:
-        return is_data_lost(condition.message)
-    return condition.reason is Reason.DATA_MISSING
+    return condition.facts.is_data_lost or condition.reason is Reason.DATA_MISSING
 
 
 def with_restore_advice(status: MeshStatus, record: Record) -> MeshStatus:

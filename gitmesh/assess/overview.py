@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Collection, Mapping, Sequence
 from functools import cached_property
@@ -12,23 +11,16 @@ from msgspec.structs import replace
 
 from gitmesh.assess.causes import Cause, causes_of, subject_node
 from gitmesh.assess.hint import Hint, new_address_command, revoke_lost_command
+from gitmesh.assess.message_layout import ends_with_retry, split_off_commands
 from gitmesh.assess.missing_data import lacks_data
 from gitmesh.assess.replicas import Redundancy, ReplicatedService, assess_replicas, by_copy
 from gitmesh.assess.states import HEALTHY, states_by_name
 from gitmesh.assess.status import STOPPED, MeshStatus, NodeStatus
-from gitmesh.core.model.condition import Condition, Reason, Severity, retry_advice
+from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.failed_run import FailedRun
-from gitmesh.core.model.frozen_text import (
-    RECOVER_VAULT,
-    find_restore_command,
-    is_admin_rejected,
-    is_data_lost,
-    needs_vault_recovery,
-    parse_failed_job,
-)
+from gitmesh.core.model.frozen_text import RECOVER_VAULT
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.trait import Trait
-from gitmesh.text.program_errors import REGISTRY_RATE_LIMITED
 from gitmesh.text.wording import join_with_and
 
 _LOGS = Hint("gitmesh logs {subject}")
@@ -108,8 +100,6 @@ _AWAITED_EVENTS = {
     Reason.SITE_FAILING: " to serve its site",
 }
 _QUOTES_LAST_LINE = (Reason.CONTAINER_ENDED, Reason.STARTING)
-_CLOSING_COMMAND = re.compile(r"; ([^;:]+): (gitmesh (?:(?:restart|set) [\w@.= -]+|hand [\w@.-]+ --sync))$")
-"""The purpose and the command at the end of a node's message. Commands that may lose data stay in context."""
 
 
 class Overview(Struct, frozen=True, dict=True):
@@ -280,26 +270,15 @@ def describe_cause(cause: Cause, separator: str = "; ") -> str:
 
 def without_commands(cause: Cause) -> Cause:
     """Return the cause without the commands that end its message, which `suggested_commands` returns."""
-    message, _ = _split_off_commands(cause.condition)
+    message, _ = split_off_commands(cause.condition, subject_node(cause.condition.subject))
     return replace(cause, condition=replace(cause.condition, message=message))
-
-
-def _split_off_commands(condition: Condition) -> tuple[str, list[Hint]]:
-    message, fixes = (
-        condition.message.removesuffix(retry_advice(subject_node(condition.subject))),
-        list[Hint](),
-    )
-    while condition.severity.needs_attention and (found := _CLOSING_COMMAND.search(message)):
-        message = message[: found.start()]
-        fixes.insert(0, Hint(found[2], remark=found[1]))
-    return message, fixes
 
 
 def suggested_commands(condition: Condition, status: MeshStatus) -> list[Hint]:
     """Return the commands that may fix a condition, likeliest first. Ordinary waits have none."""
-    hints = [*_split_off_commands(condition)[1], *_commands_for_reason(condition, status)]
     node = subject_node(condition.subject)
-    return [*hints, _RETRY.fill(node=node)] if condition.message.endswith(retry_advice(node)) else hints
+    hints = [*split_off_commands(condition, node)[1], *_commands_for_reason(condition, status)]
+    return [*hints, _RETRY.fill(node=node)] if ends_with_retry(condition, node) else hints
 
 
 def _commands_for_reason(condition: Condition, status: MeshStatus) -> list[Hint]:
@@ -311,15 +290,13 @@ def _commands_for_reason(condition: Condition, status: MeshStatus) -> list[Hint]
     if not condition.severity.needs_attention and condition.reason is not Reason.AWAITS_APPROVAL:
         return []
     names = {"node": subject_node(subject), "module": module_of(subject), "vault": subject_node(status.vault)}
-    if condition.reason in (Reason.VAULT_FAILED, Reason.PULL_FAILED) and needs_vault_recovery(
-        condition.message
-    ):
+    if condition.reason in (Reason.VAULT_FAILED, Reason.PULL_FAILED) and condition.facts.needs_vault_recovery:
         return [Hint(f"{RECOVER_VAULT} --key RECOVERY.age", names["vault"], needs_key_file=True)]
     if condition.reason is Reason.AWAITS_DEPLOY and condition.severity is Severity.FAILED:
         return [Hint("gitmesh explain awaits-deploy")]  # the deployed controller cannot help
     if condition.reason is Reason.AWAITS_DEPLOY and status.controller:
         return [Hint("gitmesh deploy", node_of(status.controller), remark="to see why the deploy is blocked")]
-    if condition.reason is Reason.IMAGE_UNAVAILABLE and REGISTRY_RATE_LIMITED.search(condition.message):
+    if condition.facts.is_rate_limited:
         return [Hint("gitmesh help update-images rate-limits", remark="to add a registry login or a mirror")]
     if condition.reason is Reason.NODE_REVOKED:
         for node in status.nodes:
@@ -327,9 +304,9 @@ def _commands_for_reason(condition: Condition, status: MeshStatus) -> list[Hint]
                 return [Hint(node.removal_command, remark="first merge its pull request, if one is open")]
     if subject in status.restores and lacks_data(condition):
         return [Hint(each, remark="if the data is lost") for each in status.restores[subject]]
-    if condition.reason is Reason.PROVIDER_REFUSED and is_data_lost(condition.message):
+    if condition.facts.is_data_lost:
         # Logs do not help with lost data, and not every server type has a restore command.
-        restore = find_restore_command(condition.message, subject)
+        restore = condition.facts.restore_command
         return [Hint(restore)] if restore else []
     of_server = condition.reason in (
         Reason.PROVIDER_REFUSED,
@@ -347,7 +324,7 @@ def _commands_for_reason(condition: Condition, status: MeshStatus) -> list[Hint]
         hints.append(Hint(status.repairs[subject], remark="if it is permanently lost"))
     if condition.reason is Reason.TUNNEL_SILENT and condition.on:
         hints.append(Hint(new_address_command(condition.on), remark="if its address has changed"))
-    if condition.reason is Reason.JOB_FAILED and (job := parse_failed_job(condition.message)):
+    if job := condition.facts.job:
         hints.append(Hint(f"gitmesh exec {subject} --job {job}", remark="to run it again"))
     return hints
 
@@ -362,7 +339,7 @@ def logs_of_run(subject: str, run: FailedRun) -> Hint:
 def _is_outside_server(condition: Condition, status: MeshStatus) -> bool:
     """Return whether the subject only administers its server. A new one has no consumers that show this."""
     facts = status.services.get(condition.subject)
-    if facts and not facts.images and is_admin_rejected(condition.message):
+    if facts and not facts.images and condition.facts.is_admin_rejected:
         return True
     return any(use.hosted and use.provider == condition.subject for use in status.uses)
 

@@ -12,7 +12,6 @@ from gitmesh.assess.expectation import Expectation
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.status import REVOKED, MeshStatus, NodeStatus
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
-from gitmesh.core.model.frozen_text import parse_failed_job
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.trait import Trait
 
@@ -192,5 +191,4 @@ def _is_earlier_failure(
     age = (began or status.approved) - condition.since
     if condition.reason.has(Trait.OF_MACHINE):
         return age > PULL_SECONDS and cause.concerns.isdisjoint(changed)
-    job = parse_failed_job(condition.message) if condition.reason is Reason.JOB_FAILED else None
-    return age > _CLOCK_SECONDS and (condition.subject, job) in expected.scheduled_jobs
+    return age > _CLOCK_SECONDS and (condition.subject, condition.facts.job) in expected.scheduled_jobs

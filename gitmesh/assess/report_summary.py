@@ -15,6 +15,7 @@ from gitmesh.assess.from_format1 import (
     remarks_of,
     states_of,
 )
+from gitmesh.assess.message_layout import group_remarks
 from gitmesh.assess.status import (
     APPLIED,
     BEHIND,
@@ -24,12 +25,10 @@ from gitmesh.assess.status import (
     STARTING,
     WAITING,
     NodeStatus,
-    group_remarks,
 )
 from gitmesh.core.data.orphans import describe_orphan, moved_to, purge_warning
 from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
-from gitmesh.core.model.frozen_text import NODE_LEFT
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.paths import contains_any_path
@@ -98,10 +97,10 @@ def read_report(
         # A wait becomes overdue by the local clock, but only the report's own time can make it a failure.
         conditions=[_mark_if_overdue(escalate_overdue(each, report.issued), now) for each in conditions],
     )
-    if report.stale == NODE_LEFT:
+    if report.has_left:
         message = "has left the mesh: `gitmesh leave` was run on it"
         left = Condition(node.node, Reason.NODE_LEFT, message, Severity.FAILED, report.issued)
-        return replace(_with_uniform_state(node, STALE, NODE_LEFT), conditions=[left], failures=[])
+        return replace(_with_uniform_state(node, STALE, report.stale or ""), conditions=[left], failures=[])
     if pause := active_pause(report.paused, approved, now):
         ongoing = [pause_condition(node.node, pause), *_moves_blocked_by_pause(report, assignments, record)]
         return replace(_with_uniform_state(node, PAUSED), paused=describe_pause(pause), conditions=ongoing)

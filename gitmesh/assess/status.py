@@ -9,6 +9,7 @@ from msgspec import Struct, field
 
 from gitmesh.assess.expiry import DAY, Expiry, expiring_soon, first_expired
 from gitmesh.assess.hint import Hint
+from gitmesh.assess.message_layout import is_already_shown
 from gitmesh.assess.rollouts import RolloutProgress
 from gitmesh.assess.service_facts import ServiceFacts
 from gitmesh.assess.uses import Use
@@ -17,7 +18,6 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.confirmation import Confirmations
 from gitmesh.core.model.declaration_outline import BackupOutline
-from gitmesh.core.model.frozen_text import split_remark
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_check import ImageFinding
@@ -303,7 +303,7 @@ class MeshStatus(Struct, frozen=True):
         clock = "" if self.stale else self.clock_warning
         expiries = map(str, expiring_soon(self.expiries, self.now))
         found = list(filter(None, [*expiries, clock, *self.unpublished]))
-        if self.is_old and not any(_UPGRADE in each.message for each in self.conditions):
+        if self.is_old and not is_already_shown(_UPGRADE, self.conditions):
             found.append(
                 f"this mesh is from an old release, and accepts few changes until you run: {_UPGRADE}"
             )
@@ -351,41 +351,6 @@ class MeshStatus(Struct, frozen=True):
             for node in self.nodes
             if node.note not in (REVOKED, RETIRED) or node.assignments
         )
-
-
-def group_remarks(
-    remarks: Sequence[str], assignments: Collection[str]
-) -> tuple[dict[str, list[str]], list[str]]:
-    """Return the distinct remarks by the assignment in their prefix, and the remaining remarks."""
-    found: dict[str, list[str]] = {}
-    rest: list[str] = []
-    for remark in dict.fromkeys(remarks):
-        subject, text = split_remark(remark)
-        if text and subject in assignments:
-            found.setdefault(subject, []).append(text)
-        else:
-            rest.append(remark)
-    return {subject: _deduplicate_remarks(texts) for subject, texts in found.items()}, rest
-
-
-def _deduplicate_remarks(texts: Sequence[str]) -> list[str]:
-    """Drop remarks that end another remark: `a job` duplicates `skipped: a job`."""
-    return [
-        text
-        for text in dict.fromkeys(texts)
-        if not any(other != text and other.endswith(f": {text}") for other in texts)
-    ]
-
-
-def collapse_remarks(remarks: Sequence[str]) -> list[str]:
-    """Merge three or more remarks with the same prefix into one line. The JSON output lists all."""
-    kinds: dict[str, list[str]] = {}
-    for remark in remarks:
-        kinds.setdefault(split_remark(remark)[0], []).append(remark)
-    lines: list[str] = []
-    for alike in kinds.values():
-        lines += alike if len(alike) < 3 else [f"{alike[0]}, and {len(alike) - 1} more"]
-    return lines
 
 
 def format_age(seconds: int, *, round_up: bool = False) -> str:

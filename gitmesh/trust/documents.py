@@ -12,7 +12,7 @@ from msgspec import Struct
 from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.condition import Condition
 from gitmesh.core.model.confirmation import Confirmations
-from gitmesh.core.model.frozen_text import parse_purged, purged_message
+from gitmesh.core.model.frozen_text import NODE_LEFT, has_verification_code, parse_purged, purged_message
 from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.isolation import BlockedConnection
 from gitmesh.core.model.node_warning import NodeWarning
@@ -404,6 +404,11 @@ class ApplyFailure(Struct, frozen=True):
     subject: str
     message: str
 
+    @property
+    def provider(self) -> str:
+        """Return the provider that reports this for its consumer. Other failures yield an arbitrary word."""
+        return self.message.partition(" ")[0]
+
 
 class RunState(StrEnum):
     """An assignment's unusual state: starting, rolled back, held, repaired after drift, or stopped."""
@@ -430,6 +435,11 @@ class ReportedRemotes(Struct, frozen=True):
     origin: str
     keys: Mapping[Name, GitKey]
     problem: str | None = None
+
+    @property
+    def lacks_deployment(self) -> bool:
+        """Return whether the node has read the new origin, and found no deployment."""
+        return (self.problem or "").endswith(" (missing)")  # the reason code of a verification error
 
 
 class SpaceUsage(Struct, frozen=True):
@@ -503,6 +513,14 @@ class Report(Struct, frozen=True):
     replicas: tuple[AssignmentId, ...] | None = None
     serving: tuple[AssignmentId, ...] | None = None
     confirmed: Confirmations | None = None
+
+    @property
+    def has_left(self) -> bool:
+        return self.stale == NODE_LEFT
+
+    def is_stale_for(self, *reasons: str) -> bool:
+        """Return whether the node rejects newer documents for one of these `VerificationReason` codes."""
+        return has_verification_code(self.stale or "", *reasons)
 
     def works(self, assignment: str) -> bool:
         """Return whether `assignment` runs as declared, with nothing awaited and no failed login."""

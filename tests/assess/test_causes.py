@@ -12,6 +12,7 @@ from gitmesh.assess.causes import Cause, fold_causes, subject_node
 from gitmesh.assess.notices import problems_in
 from gitmesh.assess.overview import Overview, describe_cause, suggested_commands
 from gitmesh.assess.report_summary import read_report, with_neighbour_reports
+from gitmesh.assess.reported_facts import with_facts
 from gitmesh.assess.service_facts import ServiceFacts
 from gitmesh.assess.status import MeshStatus
 from gitmesh.assess.uses import Use
@@ -42,7 +43,7 @@ NO_DATABASE = "gitea@athens, miniflux@athens and umami@athens have no database"
 
 
 def failed(subject: str, reason: Reason, message: str = "is broken", **more) -> Condition:
-    return Condition(subject, reason, message, Severity.FAILED, NOW - 90, **more)
+    return with_facts(Condition(subject, reason, message, Severity.FAILED, NOW - 90, **more))
 
 
 def unreachable_conditions(reason: Reason, who=APPS, whom: str = DATABASE) -> list[Condition]:

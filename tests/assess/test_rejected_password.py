@@ -4,10 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.assess.overview import suggested_commands
+from gitmesh.assess.reported_facts import with_facts
 from gitmesh.assess.service_facts import ServiceFacts
 from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.condition import Condition, Reason, Severity
-from gitmesh.core.model.frozen_text import is_admin_rejected
 from gitmesh.core.model.hosted import HOSTED
 from gitmesh.host.adapters.base import SignInError
 from gitmesh.host.providers.backends import rejection_message
@@ -26,7 +26,7 @@ SERVER = "postgres@sparta"
 def test_only_a_hosted_password_is_supplied_again(options, images, commands):
     provision = replace(DECLARATION.assignments[SERVER].provides["postgres-database"], options=options)
     message = rejection_message(provision, SignInError("wrong password"))
-    condition = Condition(SERVER, Reason.PROVIDER_REFUSED, message, Severity.FAILED)
+    condition = with_facts(Condition(SERVER, Reason.PROVIDER_REFUSED, message, Severity.FAILED))
     status = MeshStatus("hellas", 1, "c" * 40, [], services={SERVER: ServiceFacts(images=images)})
     assert [each.command for each in suggested_commands(condition, status)] == commands
-    assert is_admin_rejected(message)
+    assert condition.facts.is_admin_rejected

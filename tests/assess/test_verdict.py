@@ -314,7 +314,7 @@ def job(name, since):
         ([job("nightly", APPROVED - 5)], False),
         ([job("nightly", 0)], False),
         ([replace(job("nightly", 1), severity=Severity.WAITING)], False),
-        ([replace(job("nightly", 1), reason=Reason.UNHEALTHY)], False),
+        ([failed(SHOP, Reason.UNHEALTHY, 1, job("nightly", 1).message)], False),
         ([job("seed", 1)], False),
         ([failed(SHOP, Reason.JOB_FAILED, 1, "of a release job")], False),
         ([failed("athens", Reason.IPV6_UNAVAILABLE, APPROVED - 121)], True),

@@ -15,7 +15,6 @@ from gitmesh.app.keys.first_keys import ROOT_FILE
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.origin import open_origin
-from gitmesh.core.model.frozen_text import is_deployment_missing
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.mesh import Node
 from gitmesh.deploy.reports import fetch_verified_reports
@@ -93,7 +92,7 @@ def fetch_progress(checkout: Checkout, old: str | None, tested: Collection[str] 
             remotes is None
             or remotes.origin != without_credentials(mesh.origin)
             or not has_keys
-            or (remotes.problem and is_deployment_missing(remotes.problem))
+            or remotes.lacks_deployment
         ):
             pending[name] = "its next pull"
         elif remotes.problem:

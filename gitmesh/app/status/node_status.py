@@ -25,7 +25,6 @@ from gitmesh.assess.status import FAILED, RETIRED, REVOKED, UNKNOWN, NodeStatus
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.confirmation import Confirmations
 from gitmesh.core.model.declaration_outline import DeclarationOutline
-from gitmesh.core.model.frozen_text import NODE_LEFT, has_verification_code
 from gitmesh.core.model.heartbeat import is_staggered
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.replicas import all_copies
@@ -88,7 +87,7 @@ def _node_status(
         return _unreported_status(
             baseline, f"its report {why}", f"has sent a report that {why}", slice_, published
         )
-    if is_renamed and has_verification_code(report.stale or "", VerificationReason.NOT_IN_MESH):
+    if is_renamed and report.is_stale_for(VerificationReason.NOT_IN_MESH):
         # This report dates from when the name was removed. The node has since been given that name again.
         return _unreported_status(baseline, silent, silent, slice_, published)
     # The report lists the node's waits, so its full declaration is needed only to describe invalid inputs.
@@ -235,8 +234,8 @@ def _describe_deploy_conflict(report: Report, head: Head) -> str:
         return f"accepted a deploy {seen} that differs from the one on origin: {cause}; see {RESTORE_GUIDE}"
     if seen > shown:
         return f"accepted deploy {seen}, but origin only has deploy {shown}; see {RESTORE_GUIDE}"
-    if not report.stale or report.stale == NODE_LEFT:
+    if not report.stale or report.has_left:
         return ""
     codes = (VerificationReason.ROLLBACK, VerificationReason.EQUIVOCATION)
-    page = f"; see {RESTORE_GUIDE}" if has_verification_code(report.stale, *codes) else ""
+    page = f"; see {RESTORE_GUIDE}" if report.is_stale_for(*codes) else ""
     return f"keeps running deploy {seen} and cannot accept new deploys: {report.stale}{page}"

@@ -263,6 +263,30 @@ _GRACE_PERIODS: Mapping[Reason, tuple[int | None, Severity]] = {
 """Each reason's grace period in seconds and its severity afterwards. Others fail immediately."""
 
 
+class ConditionFacts(Struct, frozen=True):
+    """What a reported condition says beyond its reason. Verdicts read these, and never the message."""
+
+    needs_vault_recovery: bool = False
+    is_vault_error: bool = False
+    """Whether a failed pull is about the vault's documents."""
+    is_admin_rejected: bool = False
+    """Whether a server responded, but rejected its administrator's password."""
+    is_rate_limited: bool = False
+    is_data_lost: bool = False
+    restore_command: str = ""
+    """The command that restores the lost data, if the server's type has one."""
+    job: str | None = None
+    blocked: tuple[str, ...] = ()
+    """The assignments that a firewall blocks."""
+    hosts: frozenset[str] = frozenset()
+    """Contains each host name that lacks a certificate, among other words."""
+    detail: str = ""
+    """Describes a pause, or the failure to reach a target."""
+
+
+NO_FACTS = ConditionFacts()
+
+
 class Condition(Struct, frozen=True):
     """A problem or wait that affects `subject`: an assignment, a node or `main`.
 
@@ -279,6 +303,11 @@ class Condition(Struct, frozen=True):
     on: str = ""
     lines: tuple[str, ...] = ()
     run: FailedRun | None = None
+
+    @property
+    def facts(self) -> ConditionFacts:
+        """Return the facts, which only the conditions of `assess.reported_facts` have."""
+        return NO_FACTS
 
     @property
     def excerpt(self) -> tuple[str, ...]:

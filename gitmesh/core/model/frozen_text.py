@@ -1,8 +1,8 @@
-"""Text that is part of a stored or signed format, and the only parser for that text. Pure.
+"""Text that is part of a stored or signed format, and its parsers. Pure.
 
-Releases 0.1.0 and 0.2.0 encoded some facts as phrases. Nodes still write them, and `status` still
-reads them. Changing a string in this module is a format change. The words around an
-interpolated constant may change freely. Give new facts a code or a field instead of adding a phrase here.
+Reports encode some facts as phrases, which `assess.reported_facts` turns into `ConditionFacts`. Changing a
+string in either module is a format change. The words around an interpolated constant may change freely.
+Give new facts a code or a field instead of adding a phrase here.
 """
 
 from __future__ import annotations
@@ -34,45 +34,9 @@ def needs_vault_recovery(message: str) -> bool:
     return RECOVER_VAULT in message
 
 
-def is_vault_error(message: str) -> bool:
-    """Return whether a `pull-failed` condition is about the vault's documents."""
-    return message.startswith(VAULT_ERROR_PREFIX)
-
-
-def is_admin_rejected(message: str) -> bool:
-    """Return whether a server responded but rejected its administrator's password."""
-    return ADMIN_PASSWORD_REJECTED in message
-
-
-def is_deployment_missing(problem: str) -> bool:
-    """Return whether `remotes.problem` means that the node read the new origin and found no deployment."""
-    return problem.endswith(" (missing)")  # the reason code of a verification error
-
-
-def is_data_lost(message: str) -> bool:
-    """Return whether a `provider-refused` condition reports that the consumer's data is missing."""
-    return " --fresh " in message
-
-
-def find_restore_command(message: str, assignment: str) -> str | None:
-    """Return the command that restores lost data, or None if the server type has no such command."""
-    found = re.search(rf"gitmesh restore {re.escape(assignment)}\.[\w-]+ DUMP", message)
-    return found[0] if found else None
-
-
 def has_command_for_node(message: str, node: str) -> bool:
     """Return whether a message contains a gitmesh command with `node` in its arguments."""
     return re.search(rf"\bgitmesh (?!help )[a-z][^;:,`]*\b{re.escape(node)}\b", message) is not None
-
-
-def find_assignments(message: str) -> list[str]:
-    """Return the assignments that a `firewall-drops` condition names."""
-    return re.findall(r"(?<![\w-])[\w-]+@[\w-]+", message)
-
-
-def names_host(message: str, host: str) -> bool:
-    """Return whether an `awaits-certificate` condition is about `host`. Reports have no field for it."""
-    return host in re.findall(r"[\w.-]+", message)
 
 
 def has_verification_code(message: str, *codes: str) -> bool:
@@ -83,11 +47,6 @@ def has_verification_code(message: str, *codes: str) -> bool:
 def format_unreachable(target: str, detail: str) -> str:
     """Return the message of a `node-unreachable` or `port-unreachable` condition."""
     return f"can't reach {target}: {detail}"
-
-
-def parse_unreachable(message: str) -> str:
-    """Return the `detail` that was passed to `format_unreachable`."""
-    return message.partition(": ")[2]
 
 
 def parse_pause(message: str) -> str:
@@ -109,11 +68,6 @@ def parse_failed_job(message: str) -> str | None:
 def format_provider_failure(provider: str, detail: str) -> str:
     """Return the message of a failure that a provider reports for one of its consumers."""
     return f"{provider} {detail}"
-
-
-def parse_failed_provider(message: str) -> str:
-    """Return the provider of `format_provider_failure`. Other failures yield an arbitrary word."""
-    return message.partition(" ")[0]
 
 
 # --- remarks in reports --------------------------------------------------------------------------------

@@ -11,7 +11,6 @@ from gitmesh.assess.serving import Serving, serving_version
 from gitmesh.assess.status import MeshStatus, NodeStatus
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.confirmation import CopyState
-from gitmesh.core.model.frozen_text import names_host
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.report.refusals.markdown import code
 from gitmesh.text.wording import join_with_and
@@ -104,5 +103,4 @@ def _lacks_main_certificate(status: MeshStatus, id_: str) -> bool:
     """An alias without a certificate leaves the site working."""
     hosts = {url.split("/")[2] for url in status.services[id_].urls} if id_ in status.services else set()
     waits = (each for node in status.nodes for each in node.conditions if each.on == id_)
-    messages = [each.message for each in waits if each.reason is Reason.AWAITS_CERTIFICATE]
-    return any(names_host(message, host) for message in messages for host in hosts)
+    return any(hosts & each.facts.hosts for each in waits)

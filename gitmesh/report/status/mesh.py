@@ -11,8 +11,9 @@ from msgspec.structs import replace
 
 from gitmesh.assess import status as by_node
 from gitmesh.assess.backups import backups_of, data_at_risk
-from gitmesh.assess.causes import Cause, fold_causes, subject_node, without_node
+from gitmesh.assess.causes import Cause, fold_causes, subject_node
 from gitmesh.assess.health_warnings import health_warnings
+from gitmesh.assess.message_layout import collapse_remarks, without_node
 from gitmesh.assess.newer_images import image_notes
 from gitmesh.assess.overview import (
     _QUOTES_LAST_LINE,
@@ -24,7 +25,7 @@ from gitmesh.assess.overview import (
 from gitmesh.assess.serving import Serving, serving_versions
 from gitmesh.assess.stages import stage_lines
 from gitmesh.assess.states import HEALTHY
-from gitmesh.assess.status import STOPPED, MeshStatus, NodeStatus, collapse_remarks
+from gitmesh.assess.status import STOPPED, MeshStatus, NodeStatus
 from gitmesh.core.data.command_guard import GUARDED
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.condition import Condition, Reason

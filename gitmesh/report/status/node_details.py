@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from gitmesh.assess.status import FAILED, ROLLED_BACK, MeshStatus, NodeStatus, collapse_remarks, format_age
+from gitmesh.assess.message_layout import collapse_remarks
+from gitmesh.assess.status import FAILED, ROLLED_BACK, MeshStatus, NodeStatus, format_age
 from gitmesh.report.screen import PIPE, Screen
 from gitmesh.report.status.ssh_commands import Ssh, with_ssh
 

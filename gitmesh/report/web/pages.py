@@ -21,6 +21,7 @@ from gitmesh.assess.causes import Cause, fold_causes, subject_node
 from gitmesh.assess.health_warnings import health_warnings
 from gitmesh.assess.hint import Hint
 from gitmesh.assess.history import SHORT_COMMIT, HistoryEntry, with_outcomes
+from gitmesh.assess.message_layout import collapse_remarks
 from gitmesh.assess.newer_images import image_notes
 from gitmesh.assess.overview import (
     Overview,
@@ -33,7 +34,6 @@ from gitmesh.assess.replicas import by_copy
 from gitmesh.assess.services import Service, group_by_environment, services_of
 from gitmesh.assess.serving import serving_lines
 from gitmesh.assess.states import TONES
-from gitmesh.assess.status import collapse_remarks
 from gitmesh.assess.uses import describe_losses
 from gitmesh.core.model.condition import Condition, Severity
 from gitmesh.core.model.container_settings import Setting, settings_of

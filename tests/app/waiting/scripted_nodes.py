@@ -3,6 +3,7 @@
 from msgspec.structs import replace
 
 from gitmesh.app.workspace.local_git import git_output
+from gitmesh.assess.reported_facts import with_facts
 from gitmesh.assess.serving import Serving, serving_version
 from gitmesh.assess.status import APPLIED, STOPPED, MeshStatus, NodeStatus
 from gitmesh.core.model.condition import MAIN, Condition, Severity
@@ -24,11 +25,11 @@ def runs(*ids, state="applied"):
 
 
 def failed(subject, reason, since=APPROVED + 1, message="has failed", **fields):
-    return Condition(subject, reason, message, Severity.FAILED, since, **fields)
+    return with_facts(Condition(subject, reason, message, Severity.FAILED, since, **fields))
 
 
 def waiting(subject, reason, message="is waiting", **fields):
-    return Condition(subject, reason, message, Severity.WAITING, APPROVED + 1, **fields)
+    return with_facts(Condition(subject, reason, message, Severity.WAITING, APPROVED + 1, **fields))
 
 
 def status(*nodes, with_pages=(), **fields):

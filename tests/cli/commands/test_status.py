@@ -17,8 +17,9 @@ from msgspec.structs import replace
 
 from gitmesh.app.status.published import fetch_with_reports
 from gitmesh.assess.expiry import Expiry
+from gitmesh.assess.message_layout import group_remarks
 from gitmesh.assess.overview import Overview
-from gitmesh.assess.status import MeshStatus, NodeStatus, group_remarks
+from gitmesh.assess.status import MeshStatus, NodeStatus
 from gitmesh.assets import asset
 from gitmesh.report.status.node_details import node_lines
 from gitmesh.trust.document_bytes import read_signed, sign_document

@@ -6,10 +6,19 @@ from collections.abc import Callable
 
 import pytest
 
+from gitmesh.assess.reported_facts import with_facts
 from gitmesh.core.data.command_guard import GUARDED, guarded_by
 from gitmesh.core.model import frozen_text as text
-from gitmesh.core.model.condition import pull_failure
+from gitmesh.core.model.condition import Condition, ConditionFacts, Reason, pull_failure
+from gitmesh.trust.documents import ApplyFailure
 from gitmesh.trust.errors import VerificationError, VerificationReason
+
+
+def facts_of(
+    message: str, reason: Reason = Reason.PROVIDER_REFUSED, subject: str = "gitea@athens"
+) -> ConditionFacts:
+    return with_facts(Condition(subject, reason, message)).facts
+
 
 DATA_LOST = (
     "restore it by gitmesh restore gitea@athens.database DUMP, "
@@ -18,9 +27,13 @@ DATA_LOST = (
 RELEASED: dict[str, Callable[[str], bool]] = {
     "makes and seals no secrets: the mailbox has a newer backup than this store, which is not saved over it: "
     "gitmesh vault recover --key RECOVERY.age": text.needs_vault_recovery,
-    "has trouble with vault: it did not run: root: expired (expired)": text.is_vault_error,
-    "; what `gitmesh reveal postgres@sparta.admin` shows has to be its password": text.is_admin_rejected,
-    DATA_LOST: text.is_data_lost,
+    "has trouble with vault: it did not run: root: expired (expired)": lambda each: (
+        facts_of(each).is_vault_error
+    ),
+    "; what `gitmesh reveal postgres@sparta.admin` shows has to be its password": lambda each: (
+        facts_of(each).is_admin_rejected
+    ),
+    DATA_LOST: lambda each: facts_of(each).is_data_lost,
     "app of app@athens.database was purged and is there again, with its data": text.is_unrecorded_resource,
     "app may sign in there, and no assignment has it: "
     "remove it if nobody needs it or its data": text.is_unrecorded_resource,
@@ -39,8 +52,8 @@ def test_released_message_matches_only_its_own_parser(message: str) -> None:
 
 def test_commands_are_found_in_released_messages() -> None:
     restore = "gitmesh restore gitea@athens.database DUMP"
-    assert text.find_restore_command(DATA_LOST, "gitea@athens") == restore
-    assert text.find_restore_command(DATA_LOST, "wiki@athens") is None
+    assert facts_of(DATA_LOST).restore_command == restore
+    assert not facts_of(DATA_LOST, subject="wiki@athens").restore_command
     assert text.has_command_for_node(DATA_LOST, "athens")
     assert not text.has_command_for_node(DATA_LOST, "sparta")
 
@@ -48,10 +61,10 @@ def test_commands_are_found_in_released_messages() -> None:
 def test_conditions_and_failures_round_trip() -> None:
     unreachable, detail = "can't reach db@sparta: no answer at 10.7.0.12:5432", "no answer at 10.7.0.12:5432"
     assert text.format_unreachable("db@sparta", detail) == unreachable
-    assert text.parse_unreachable(unreachable) == detail
+    assert facts_of(unreachable, Reason.PORT_UNREACHABLE).detail == detail
     failure = "db@sparta has trouble with it: timeout"
     assert text.format_provider_failure("db@sparta", "has trouble with it: timeout") == failure
-    assert text.parse_failed_provider(failure) == "db@sparta"
+    assert ApplyFailure("app@athens.database", failure).provider == "db@sparta"
     assert pull_failure("athens", "vault", "x").message == "has trouble with vault: x"
     assert text.parse_pause("is paused until 2026-01-01 00:00 UTC") == "paused until 2026-01-01 00:00 UTC"
 
