@@ -1,13 +1,15 @@
 """Find images whose tag was edited although their digest, which selects the image, stayed the same.
 
-Git history shows the tag with which a module first pinned each digest. One image can also have several tags,
-so `gitmesh image` lists a later tag under the module's `exceptions` once the registry has confirmed it.
+Git history shows the tag with which a module or an assignment first pinned each digest. One image can also
+have several tags, so `gitmesh image` lists a later tag under the module's `exceptions` once the registry has
+confirmed it.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from functools import cache
 from pathlib import Path
 
 from msgspec import Struct
@@ -15,16 +17,17 @@ from msgspec import Struct
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.core.definition.checker import module_refusal
-from gitmesh.core.model.image_overrides import pin_of
+from gitmesh.core.model.image_overrides import module_with_images, pin_of
 from gitmesh.core.model.image_versions import confirmation_key, repository, tag_of
-from gitmesh.core.model.mesh import Container, Module
+from gitmesh.core.model.mesh import Assignment, Container, Module
 from gitmesh.core.model.refusal import Code, Fix, Refusal, sort_refusals
 from gitmesh.repo.git.log import added_lines
 from gitmesh.repo.load.override import OVERRIDE
 
-_DEFINITIONS = ("modules/*.yaml", "catalogue/*.yaml")
+_DEFINITIONS = ("modules/*.yaml", "catalogue/*.yaml", "assignments/*.yaml")
 _MODULE_FOLDER = re.compile(r"(?:catalogue/[^/]+/)?modules/([^/]+)/")
 _PINNED_IMAGE = re.compile(r"(?<![\w./:-])[\w./:-]+:[\w.-]+@sha256:[0-9a-f]{64}")
+_PIN = re.compile(r"(?<![\w.-])([\w.-]+)@(sha256:[0-9a-f]{64})")
 
 
 class EditedTag(Struct, frozen=True):
@@ -33,6 +36,8 @@ class EditedTag(Struct, frozen=True):
     module: Module
     container: Container
     earlier: str
+    owner: str
+    """The name of the module, or the ID of the assignment whose `images` has the tag."""
 
 
 class TagHistory:
@@ -41,7 +46,13 @@ class TagHistory:
     def __init__(self, clone: Path, *tips: str) -> None:
         self._first: dict[tuple[str, str, str], list[str]] = {}
         self._pinned: set[tuple[str, str]] = set()
+        self._first_override: dict[tuple[str, str], str] = {}
+        self.pins: set[str] = set()
+        """Each `TAG@DIGEST` that a module or an assignment has had."""
         for path, lines in added_lines(clone, tips, _DEFINITIONS, "@sha256:"):
+            for tag, digest in _PIN.findall("\n".join(lines)):
+                self.pins.add(f"{tag}@{digest}")
+                self._first_override.setdefault((path, digest), tag)
             if folder := _MODULE_FOLDER.match(path):
                 added: dict[tuple[str, str, str], list[str]] = {}
                 for image in _PINNED_IMAGE.findall("\n".join(lines)):
@@ -58,6 +69,13 @@ class TagHistory:
         """Return the tag with which the image's digest was pinned, if the image now has another tag."""
         tags = self._first.get(_digest_key(module, image))
         return tags[0] if tags and tag_of(image) not in tags else None
+
+    def earlier_override(self, service: Assignment, image: str) -> str | None:
+        """Like `earlier_tag`, for an image in the service's `images`, which may have its module's digest."""
+        first = self._first_override.get((service.at.file, image.partition("@")[2]))
+        if first and first != tag_of(image):
+            return first
+        return self.earlier_tag(service.source_module, image)
 
 
 def _digest_key(module: str, image: str) -> tuple[str, str, str]:
@@ -81,7 +99,7 @@ def edited_tag_refusals(checkout: Checkout) -> tuple[Refusal, ...]:
 
 
 def newly_edited_tags(checkout: Checkout) -> list[EditedTag]:
-    """Return the edited tags of the mesh's own modules that no deployment has had.
+    """Return the edited tags of the mesh's own modules and assignments that no deployment has had.
 
     The others must not block an upgrade, an unrelated change or a rollback.
     """
@@ -90,13 +108,33 @@ def newly_edited_tags(checkout: Checkout) -> list[EditedTag]:
     if not git_output(folder, "rev-parse", "--verify", f"{base}^{{commit}}"):
         base = "HEAD"
     # Most changes have no new image, and need not wait for a search of the history.
-    deployed = git_output(folder, "grep", "--no-color", "-h", "-F", "@sha256:", base, "--", "modules") or ""
+    search = ("grep", "--no-color", "-h", "-F", "@sha256:", base, "--", "modules", "assignments")
+    deployed = {"@".join(each) for each in _PIN.findall(git_output(folder, *search) or "")}
     own = (each for each in _assigned_images(checkout) if _is_own_image(checkout, *each))
-    edited = _edited_tags(checkout, [each for each in own if f":{pin_of(each[1].image)}" not in deployed])
+    edited = _edited_tags(checkout, [each for each in own if pin_of(each[1].image) not in deployed])
+    edited += _edited_overrides(checkout, deployed)
     if not edited:
         return []
-    history = TagHistory(folder, base)
-    return [each for each in edited if not history.has_pinned(each.module.name, each.container.image)]
+    pins = TagHistory(folder, base).pins
+    return [each for each in edited if pin_of(each.container.image) not in pins]
+
+
+def _edited_overrides(checkout: Checkout, deployed: Collection[str]) -> list[EditedTag]:
+    """Return the edited tags in `images` that are not `deployed`. Only commands write those of previews."""
+    mesh, edited = checkout.mesh, list[EditedTag]()
+    history = cache(lambda: TagHistory(checkout.folder, checkout.commit or "HEAD"))
+    for service in mesh.assignments.values():
+        new = {pin for pin in service.images.values() if pin not in deployed}
+        if service.disposable or not new or service.module not in mesh.modules:
+            continue
+        module = module_with_images(mesh, service)
+        for each in module.runs:
+            is_unconfirmed = (
+                pin_of(each.image) in new and confirmation_key(each.image) not in module.exceptions
+            )
+            if is_unconfirmed and (earlier := history().earlier_override(service, each.image)):
+                edited.append(EditedTag(module, each, earlier, service.id))
+    return edited
 
 
 def _is_own_image(checkout: Checkout, module: Module, container: Container) -> bool:
@@ -116,7 +154,7 @@ def _edited_tags(checkout: Checkout, images: Sequence[tuple[Module, Container]])
         return []
     history = TagHistory(checkout.folder, checkout.commit or "HEAD")
     return [
-        EditedTag(module, container, earlier)
+        EditedTag(module, container, earlier, module.name)
         for module, container in images
         if (earlier := history.earlier_tag(module.name, container.image))
         and confirmation_key(container.image) not in module.exceptions
@@ -129,6 +167,6 @@ def _as_refusals(edited: Sequence[EditedTag]) -> list[Refusal]:
     for each in edited:
         at = each.container.place("image").of_value()
         message = describe_edited_tag(each.container.image, each.earlier)
-        fix = Fix("pin the digest of the new tag", f"gitmesh image pin {each.module.name}")
+        fix = Fix("pin the digest of the new tag", f"gitmesh image pin {each.owner}")
         found[at] = module_refusal(each.module, Code.IMAGE_DIFFERS, message, at, fix)
     return list(found.values())

@@ -14,15 +14,15 @@ def pin_edited_tags(checkout: Checkout) -> dict[str, bytes]:
 
     Other images keep their digests, even if their tags have moved. Raises CommandError.
     """
-    edited = {(each.module.name, pin_of(each.container.image)) for each in newly_edited_tags(checkout)}
+    edited = {(each.owner, pin_of(each.container.image)) for each in newly_edited_tags(checkout)}
     if not edited:
         return {}
     # Imported late, because most deployments ask no registry.
-    from gitmesh.app.images.updates import look_up_images, module_images, updated_definitions
+    from gitmesh.app.images.updates import look_up_images, select_images, updated_definitions
     from gitmesh.images.update import pin_image
 
-    images = module_images(checkout, sorted({module for module, _ in edited}))
-    lines = [each for each in images if (each.module, pin_of(each.image)) in edited]
+    images = select_images(checkout, sorted({owner for owner, _ in edited}), writes=True)
+    lines = [each for each in images if (each.owner, pin_of(each.image)) in edited]
     found = look_up_images(checkout, lines, pin_image, lambda _: None)
     for line, error in found.errors:
         warn(safe(f"warning: cannot pin {line.repository}:{line.tag}: {error}"))

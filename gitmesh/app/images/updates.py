@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -25,6 +25,7 @@ from gitmesh.core.model.image_overrides import effective_pins, overriding_keys
 from gitmesh.core.model.image_versions import confirmation_key, repository
 from gitmesh.core.model.mesh import Assignment, Json, Mesh
 from gitmesh.core.model.refusal import Code
+from gitmesh.core.model.vendored import catalogue_of
 from gitmesh.images.registry import MAX_PARALLEL_QUERIES, RegistryError, why_unavailable
 from gitmesh.images.update import (
     ImageLine,
@@ -317,6 +318,7 @@ def updated_definitions(checkout: Checkout, found: ImageLookups) -> dict[str, by
                 changes[path] = _with_update(changes.get(path, checkout.files[path]), each, history)
         elif each.changes or not line.is_inherited:
             pins.setdefault(line.owner, {})[line.keys[1]] = f"{each.tag}@{each.digest}"
+            changes |= _confirm_override({**checkout.files, **changes}, line.assignment, each, history)
     for id_, wanted in pins.items():
         service = checkout.mesh.assignments[id_]
         keys = overriding_keys(checkout.mesh.modules[service.module], service.images)
@@ -334,6 +336,24 @@ def _with_update(blob: bytes, update: ImageUpdate, history: TagHistory) -> bytes
         blob = drop(update.applied(blob), ["exceptions", confirmation_key(line.image)])
     image = f"{line.repository}:{update.tag}@{update.digest}"
     if update.remote and (earlier := history.earlier_tag(line.module, image)):
-        reason = f"The registry serves the same image as for {earlier}."
-        blob = put(blob, ["exceptions", confirmation_key(image)], reason)
+        blob = _with_confirmation(blob, image, earlier)
     return blob
+
+
+def _confirm_override(
+    files: Mapping[str, bytes], service: Assignment, update: ImageUpdate, history: TagHistory
+) -> dict[str, bytes]:
+    """Record in the module if the registry gave a known digest another tag. Assignments have no such key."""
+    line = update.line
+    image = f"{line.repository}:{update.tag}@{update.digest}"
+    earlier = history.earlier_override(service, image)
+    if service.disposable or not (update.remote and earlier):
+        return {}
+    path = f"modules/{service.source_module}/{OVERRIDE}" if catalogue_of(line.file) else line.file
+    with edit_errors(path):
+        return {path: _with_confirmation(files.get(path, b""), image, earlier)}
+
+
+def _with_confirmation(blob: bytes, image: str, earlier: str) -> bytes:
+    reason = f"The registry serves the same image as for {earlier}."
+    return put(blob, ["exceptions", confirmation_key(image)], reason)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import socket
+from collections.abc import Callable
 from typing import Any
 from unittest.mock import Mock
 
@@ -235,6 +236,57 @@ def test_an_edited_tag_is_pinned_before_it_is_pushed(
     assert (f"notes:1.1@sha256:{digit * 64}" if digit else "notes:1@") in pushed
     assert ("exceptions" in pushed) == (digit == "a")
     assert bool(git(mesh.mesh, "status", "--porcelain")) == (digit is None)
+
+
+def serve_digest(monkeypatch: pytest.MonkeyPatch, digit: str) -> None:
+    def pin_image(line: ImageLine, _: object) -> ImageUpdate:
+        return ImageUpdate(line, line.tag, f"sha256:{digit * 64}", remote=Mock())
+
+    monkeypatch.setattr("gitmesh.images.update.pin_image", pin_image)
+    monkeypatch.setattr("gitmesh.app.images.updates.why_unavailable", lambda _: "")
+
+
+def override_tag(world: World, tag: str, digit: str) -> None:
+    world.edit("assignments/athens/notes.yaml", ["images"], {"notes": f"{tag}@sha256:{digit * 64}"})
+
+
+@pytest.mark.usefixtures("healthy_at_once")
+@pytest.mark.parametrize(("written", "served"), [("a", "c"), ("b", "c"), ("b", "b")])
+def test_an_assignments_edited_tag_is_refused_until_it_is_pinned(
+    mesh: World, written: str, served: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The module has the digest `a`, and the assignment has `b`."""
+    override_tag(mesh, "2", "b")
+    mesh.commit_push()
+    mesh.deploy()
+    override_tag(mesh, "2.1", written)
+    (refusal,) = json.loads(gitmesh("check", "--format=json", "--repo", mesh.mesh).stdout)["refusals"]
+    assert refusal["code"] == "image-differs" and "assignments/athens/notes.yaml" in json.dumps(refusal)
+
+    serve_digest(monkeypatch, served)
+    done = gitmesh("sync", "--commit", "--repo", mesh.mesh)
+    assert done.exit_code == 0, done.output
+    assert f"2.1@sha256:{served * 64}" in git(mesh.bare, "show", "main:assignments/athens/notes.yaml")
+    assert ("exceptions" in git(mesh.bare, "show", "main:modules/notes/module.yaml")) == (served == written)
+    assert not git(mesh.mesh, "status", "--porcelain")
+
+
+@pytest.mark.parametrize("edit", [edit_tag, override_tag])
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_a_dry_run_plans_the_pinned_tag(
+    mesh: World, edit: Callable[..., None], is_committed: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    mesh.commit_push()
+    mesh.deploy()
+    edit(mesh, "1.1", "a")
+    if is_committed:
+        git(mesh.mesh, "commit", "-qam", "Edit the tag")
+    serve_digest(monkeypatch, "c")
+    before = git(mesh.mesh, "diff", "origin/main"), mesh.refs()
+    done = gitmesh("sync", "--commit", "--dry-run", "--format=json", "--repo", mesh.mesh)
+    assert done.exit_code == 0, done.output
+    assert "c" * 12 in json.dumps(json.loads(done.stdout)["plan"])
+    assert (git(mesh.mesh, "diff", "origin/main"), mesh.refs()) == before
 
 
 @pytest.mark.usefixtures("healthy_at_once")
