@@ -13,7 +13,7 @@ from gitmesh.assess.hint import outage_hints
 from gitmesh.assess.incidents import DOWN, THREE_RUNS_SECONDS, UNWATCHED, AlertFinding
 from gitmesh.assess.notices import is_expected
 from gitmesh.assess.outcomes import node_running
-from gitmesh.assess.overview import Overview, describe_cause, suggested_commands, without_commands
+from gitmesh.assess.overview import Overview, commands_without_history, describe_cause, without_commands
 from gitmesh.assess.replicas import ReplicatedService
 from gitmesh.assess.status import MeshStatus
 from gitmesh.assess.watchlist import GIT, WatchedSite, Watchlist, sites_of
@@ -249,12 +249,12 @@ def _reported_finding(cause: Cause, overview: Overview, watched: Watchlist) -> A
     elif kind not in (_OUTAGE, _REFUSED, _SILENT) and condition.reason is not Reason.DISK_FULL:
         may_explain = frozenset()
     # A wait has no commands, but it may lead the alert about a site that fails because of it.
-    hints = suggested_commands(replace(condition, severity=Severity.FAILED), status)
+    hints = commands_without_history(replace(condition, severity=Severity.FAILED), status)
     return AlertFinding(
         subject=subject,
         kind=kind,
         text=_describe_with_output(without_commands(cause)),
-        commands=tuple(map(str, suggested_commands(condition, status) or hints)) or ("gitmesh status",),
+        commands=tuple(map(str, commands_without_history(condition, status) or hints)) or ("gitmesh status",),
         patience=_patience(condition),
         explains=frozenset(explains),
         may_explain=may_explain,

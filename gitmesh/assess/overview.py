@@ -201,8 +201,8 @@ class Overview(Struct, frozen=True, dict=True):
 
     def _rolled_back_by(self, hint: Hint) -> str:
         """Return the lead of the service that the command rolls back, or ""."""
-        words = hint.command.split()
-        return self.status.lead_of(words[2]) if words[:2] == ["gitmesh", "rollback"] else ""
+        service = _rollback_subject(hint)
+        return service and self.status.lead_of(service)
 
     def outages_among(self, ids: Collection[str]) -> set[str]:
         """Return the services that stop without `ids`. A replicated one counts only if no copy serves."""
@@ -279,6 +279,21 @@ def suggested_commands(condition: Condition, status: MeshStatus) -> list[Hint]:
     node = subject_node(condition.subject)
     hints = [*split_off_commands(condition, node)[1], *_commands_for_reason(condition, status)]
     return [*hints, _RETRY.fill(node=node)] if ends_with_retry(condition, node) else hints
+
+
+def commands_without_history(condition: Condition, status: MeshStatus) -> list[Hint]:
+    """Like `suggested_commands`, but leave a rollback to `status`, which finds its target in the history."""
+    return [
+        Hint(f"gitmesh status {service}", remark="for the command that undoes the change")
+        if (service := _rollback_subject(each))
+        else each
+        for each in suggested_commands(condition, status)
+    ]
+
+
+def _rollback_subject(hint: Hint) -> str:
+    words = hint.command.split()
+    return words[2] if words[:2] == ["gitmesh", "rollback"] else ""
 
 
 def _commands_for_reason(condition: Condition, status: MeshStatus) -> list[Hint]:

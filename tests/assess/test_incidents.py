@@ -267,3 +267,10 @@ def test_cron_resolves_no_failure_that_became_a_wait_or_whose_node_is_silent(lat
     (key,) = problems_in(Overview.of(mesh_with(failed(SHOP, Reason.UNHEALTHY)))).causes
     assert key.startswith(problems_in(Overview.of(mesh_with(later))).unknown)
     assert not key.startswith(problems_in(Overview.of(mesh_with(waiting(WIKI, Reason.STARTING)))).unknown)
+
+
+@pytest.mark.parametrize("reason", [Reason.ROLLED_BACK, Reason.RELEASE_FAILED, Reason.SITE_FAILING])
+def test_an_alert_leaves_the_rollback_to_the_status(reason):
+    (finding,) = reported(failed(SHOP, reason))
+    commands = [each.split()[:3] for each in finding.commands]
+    assert ["gitmesh", "status", SHOP] in commands and ["gitmesh", "rollback", SHOP] not in commands

@@ -25,9 +25,9 @@ from gitmesh.assess.message_layout import collapse_remarks
 from gitmesh.assess.newer_images import image_notes
 from gitmesh.assess.overview import (
     Overview,
+    commands_without_history,
     deploy_progress,
     describe_cause,
-    suggested_commands,
     without_commands,
 )
 from gitmesh.assess.replicas import by_copy
@@ -218,7 +218,7 @@ class SiteRenderer:
         """Return a problem's commands. A wait gets those that apply once it is overdue."""
         if condition.severity is Severity.WAITING:
             condition = replace(condition, severity=Severity.OVERDUE)
-        return suggested_commands(condition, self.status)
+        return commands_without_history(condition, self.status)
 
     def services_named(self, ids: Iterable[str]) -> list[Service]:
         return unhealthy_first(self.services[each] for each in ids)
