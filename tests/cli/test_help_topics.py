@@ -82,6 +82,7 @@ def test_typo_is_a_usage_error_with_a_suggestion(words, suggestion):
         ("zero downtime", "canary-rollout zero-downtime-releases"),
         ("Zero-Downtime", "canary-rollout zero-downtime-releases"),
         ("how to install security update", "upgrade-guide install-security-updates"),
+        ("cron", "configure-service run-scheduled-jobs-cron"),
         ("firewall rules for a node", "firewall rules-for-a-nodes-own-firewall"),
     ],
 )

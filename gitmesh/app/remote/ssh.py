@@ -196,11 +196,14 @@ def run_remote(route: Route, arguments: Sequence[str], stdin: IO[bytes] | None =
     """Run gitmesh like `run_over_ssh`, but raise `CommandError` if it cannot start."""
     host, command, code = route.host, arguments[0], run_over_ssh(route, arguments, stdin)
     if code == _SSH_FAILED:
-        advice = "`gitmesh status` tells whether its node is down; if it is not, name another login"
+        # ssh has written its reason to the terminal. Another login to learn it would count for fail2ban.
+        denied = "if permission was denied, have your SSH key added there, or name another login"
         service = arguments[arguments.index("--") + 1] if "--" in arguments[:-1] else ""
-        moved = f"if the node's address has changed: {new_address_command(node_of(service) or 'NODE')}"
+        moved = f"if its address has changed: {new_address_command(node_of(service) or 'NODE')}"
         raise CommandError(
-            f"cannot connect to {host} over SSH\n{moved}\n{advice}", f"gitmesh {command} … --on USER@ADDRESS"
+            f"cannot log in to {host} over SSH\n{denied}\n"
+            f"if the node did not respond, `gitmesh status` tells whether it is down; {moved}",
+            f"gitmesh {command} … --on USER@ADDRESS",
         )
     if code == _NOT_FOUND:
         raise CommandError(

@@ -73,7 +73,9 @@ def _has_better_hint(names: Sequence[str]) -> bool:
     group = ctx.command.get_command(ctx, names[0])
     if isinstance(group, click.Group) and len(names) == 2 and not search_manual(" ".join(names)):
         return bool(suggest_command(names[1], list(group.commands)))
-    return len(names) == 1 and (names[0] in HINTS or bool(_suggest_name(names[0])))
+    if len(names) == 1 and names[0] in HINTS:  # a heading may name the other tool's term in parentheses
+        return not any(f"({names[0]})" in each.heading for each in search_manual(names[0]))
+    return len(names) == 1 and bool(_suggest_name(names[0]))
 
 
 def _suggest_name(name: str) -> str:

@@ -41,6 +41,7 @@ from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.cli.output.terminal import print_error
 from gitmesh.core.model.image_check import ImageVerdict
+from gitmesh.core.model.image_versions import is_release_tag
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.plan.mesh_plan import plan_mesh
@@ -86,7 +87,8 @@ def outdated(modules: tuple[str, ...], repo: Path | None, form: str) -> None:
     """List images that have a newer version or build.
 
     Also names the images that their module holds back from a newer series, and those whose tags cannot be
-    compared. Includes the assigned modules of vendored catalogues. Exits with 1 only if a lookup fails.
+    compared. Without NAME, covers the images that a service uses, including those of vendored catalogues.
+    Exits with 1 only if a lookup fails.
     """
     _run_lookups(repo, modules, form, major=False, writes=False)
 
@@ -167,6 +169,8 @@ def _run_lookups(repo: Path | None, modules: Sequence[str], form: str, *, major:
     with report_errors_as(form):
         before = open_for_images(repo)
         lines = select_images(before, modules, writes=writes)
+        if not (writes or modules):
+            lines = [each for each in lines if each.assignments(before.mesh)]
         if writes and not modules and (skipped := sorted({each.module for each in vendored_images(before)})):
             note = f"skipping the images of {first_and_more(skipped)}, which come from a catalogue"
             click.echo(safe(f"{note}; to compare them: gitmesh image outdated"), err=True)
@@ -255,7 +259,8 @@ def _print_reach(reach: ImageReach) -> None:
 
 
 def _print_lookups(found: ImageLookups, modules: Sequence[str], *, writes: bool, is_update: bool) -> None:
-    news = [each for each in found.updates if each.changes or each.major or _is_in_doubt(each)]
+    listed = (each for each in found.updates if modules or each.changes or not is_release_tag(each.tag))
+    news = [each for each in listed if each.changes or each.major or _is_in_doubt(each)]
     for each in news:
         catalogue = each.line.catalogue
         major = f"; {each.major} is available{'' if catalogue else ' with --major'}" if each.major else ""

@@ -30,6 +30,11 @@ def ends_in_commit(text: str) -> bool:
     return bool(labelled or (_COMMIT.fullmatch(words[-1]) and not _DATE.fullmatch(words[-1])))
 
 
+def is_release_tag(tag: str) -> bool:
+    """Return whether the tag has the form that `gitmesh release` gives to its builds."""
+    return re.fullmatch(r"(?:local|git-[0-9a-f]+(?:-dirty)?)-[0-9a-f]{8,}", tag) is not None
+
+
 def _leading_version(image: str) -> re.Match[str] | None:
     found = _VERSION.match(tag_of(image))
     return None if found is None or ends_in_commit(found[0]) else found

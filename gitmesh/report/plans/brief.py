@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -171,9 +171,18 @@ def secret_sentences(plan: MeshPlan) -> Iterator[str]:
 
 
 def data_sentences(plan: MeshPlan) -> Iterator[str]:
+    shown = with_decisive_values(plan).differences if plan.kept else ()
     for step in plan.kept:
+        if step.verb is Verb.CHANGE_ADDRESS and _shows_address(step, shown):
+            continue
         if sentence := _DATA_SENTENCES.get(step.verb):
             yield _with_reasons(sentence.format(step.subject), step.why)
+
+
+def _shows_address(step: Step, shown: Iterable[Difference]) -> bool:
+    """Return whether the service's own entry already has the step's new address."""
+    service, address = assignment_of(step.subject), step.why[-1].split()[1]
+    return any(each.subject == service and address in (each.new or "") for each in shown)
 
 
 def _with_reasons(sentence: str, reasons: Collection[str]) -> str:

@@ -19,7 +19,8 @@ from gitmesh.app.start.images import PinImagesStep
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.catalogue.bundled import release_files, stamped
-from gitmesh.images.update import image_lines
+from gitmesh.core.model.image_check import ImageVerdict
+from gitmesh.images.update import ImageUpdate, TagStanding, image_lines
 from gitmesh.repo.conversions.modules import without_omitted_keys
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
@@ -127,6 +128,25 @@ def test_outdated_gives_each_image_a_verdict(mesh, registry):
     assert {name: each["verdict"] for name, each in found.items()} == expected | {"maintained": "current"}
     assert (found["maintained"]["major"], found["held"]["outdated"]) == ("19.1", False)
     assert set(re.findall(r"(?m)^notes\.(\w+)", run("image", "outdated", "notes"))) == found.keys() - {"app"}
+
+
+def test_outdated_omits_unused_modules_and_released_tags(mesh, registry, monkeypatch):
+    file, asked = write_notes_module(mesh, ""), []
+    tag = "git-0123456789ab-ba9876543210"
+    edit(file, ["containers", "app", "image"], f"example/app:{tag}@{registry.push(f'example/app:{tag}')}")
+
+    def update_image(line, *_, **__):
+        asked.append(line.module)
+        standing = TagStanding(ImageVerdict.UNKNOWN)
+        return ImageUpdate(line, line.tag, line.digest, standing=standing)
+
+    monkeypatch.setattr("gitmesh.cli.commands.image.update_image", update_image)
+    (mesh / "assignments/athens/notes.yaml").unlink()
+    run("image", "outdated")
+    assert asked and "notes" not in asked
+    (mesh / "assignments/athens/notes.yaml").touch()
+    assert "notes.app" not in run("image", "outdated") and "notes" in asked
+    assert "notes.app" in run("image", "outdated", "notes")
 
 
 @pytest.mark.parametrize("value", [{"17": "soon"}, {"seventeen": "2029-11-08"}, True])

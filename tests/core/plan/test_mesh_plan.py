@@ -10,7 +10,7 @@ from gitmesh.core.plan.mesh_plan import MeshPlan, SecretPlan, plan_mesh
 from gitmesh.core.plan.node_plan import RequestedVersion, renewal_step
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
-from gitmesh.report.plans.plan import as_text
+from gitmesh.report.plans.plan import as_review, as_text
 from gitmesh.report.plans.plan_markdown import as_markdown
 from tests.cli.small_mesh import FILES
 
@@ -271,3 +271,11 @@ def test_a_renamed_container_hides_no_other_mount():
 
 def test_key_is_kept_when_no_longer_supplied():
     assert renewal_step("a@b.key", RequestedVersion(handed="1"), RequestedVersion()) is None
+
+
+def test_a_new_address_is_stated_once() -> None:
+    begun = resolved(INITIAL)
+    moved, _ = planned(
+        begun, {**REST, "assignments/delphi/gitea.yaml": f"as: gitea_athens\n{INITIAL[GITEA]}"}
+    )
+    assert as_review(moved, "", (), verbose=False).count("delphi.hellas.internal:31000") == 1
