@@ -131,6 +131,6 @@ class Evidence(Struct, frozen=True):
     began: int = 0
     """When the expected commit was first approved, or 0 if that is unknown."""
     replaced: Sequence[str] | None = ()
-    """The expected commit's edits that later commits have replaced, or None if those cannot be read."""
+    """The later change that supersedes the expected commit, or None if later commits cannot be read."""
     confirmed: Collection[str] = ()
     """The expected steps that have ended."""

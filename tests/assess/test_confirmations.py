@@ -27,7 +27,7 @@ from tests.app.waiting.scripted_nodes import APPROVED, failed, waiting, without_
 from tests.app.waiting.shop_mesh import EDGE, GITEA, HOST, SHOP, reports
 
 SECRET, FILE = f"{SHOP}.licence", "f" * 64
-SCOPE = MergeScope(time=APPROVED, services={SHOP: HistoryEvent.CHANGED}, running=[SHOP])
+SCOPE = MergeScope(time=APPROVED, services={SHOP: HistoryEvent.CHANGED})
 ROUTES = {f"{SHOP}.web": "r"}
 
 

@@ -5,7 +5,7 @@ import pytest
 from gitmesh.app.ci.ledger import MergedChange
 from gitmesh.app.ci.poster import Poster
 from gitmesh.assess.history import HistoryEvent
-from gitmesh.assess.merge_result import MergeResult, MergeScope, expect_merge, judge_merge, judge_replaced
+from gitmesh.assess.merge_result import MergeResult, MergeScope, expect_merge, judge_merge, superseded_by
 from gitmesh.assess.verdict import ChangeState
 from gitmesh.core.model.condition import Reason
 from gitmesh.forge.base import MergedRequest
@@ -19,7 +19,7 @@ FAILURE_STATES = ("failure", "failed")
 
 
 def failure(error):
-    scope = MergeScope(commit="c" * 40, services={SHOP: HistoryEvent.CHANGED}, running=[SHOP])
+    scope = MergeScope(commit="c" * 40, services={SHOP: HistoryEvent.CHANGED})
     condition = failed(SHOP, Reason.ROLLED_BACK, lines=(f"Error: {error}",))
     status = reports(athens={"conditions": (condition,), "assignments": {SHOP: "applied"}})
     return judge_merge(scope, expect_merge(scope, status), status)
@@ -74,7 +74,7 @@ def test_text_that_breaks_an_unknown_rule_is_left_out(thread):
     assert thread.status["state"] in FAILURE_STATES and failure_account(thread.comment)
     assert thread.run(result, now=3600) == []
 
-    thread.run(judge_replaced((), ["an edit"]))
+    thread.run(superseded_by("d" * 40))
     assert thread.status["state"] in FAILURE_STATES and is_final(thread.comment)
 
 

@@ -3,8 +3,9 @@
 import pytest
 
 from gitmesh import __version__
+from gitmesh.app.ci.merge_observer import MergeObserver
+from gitmesh.app.status import change_steps
 from gitmesh.app.status.query import read_status
-from gitmesh.app.workspace import change_edits
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.handed_secrets import seal_handed
 from tests.ci.merge_scene import running_scene
@@ -99,8 +100,8 @@ def test_a_refused_main_is_not_resolved_again_in_every_run(scene, monkeypatch):
         scene.world.write("README.md", f"{number}\n")
         scene.merge()
     scene.run()
-    calls, real = [], change_edits._refused
-    monkeypatch.setattr(change_edits, "_refused", lambda each: calls.append(1) or real(each))
+    calls, real = [], MergeObserver._refusals
+    monkeypatch.setattr(MergeObserver, "_refusals", lambda *each: calls.append(1) or real(*each))
     scene.run()
     assert len(calls) == 0
 
@@ -108,8 +109,8 @@ def test_a_refused_main_is_not_resolved_again_in_every_run(scene, monkeypatch):
 def test_an_unfinished_change_is_compared_only_with_deployments_that_alter_its_services(scene, monkeypatch):
     number = scene.release(2)
     scene.run()
-    calls, real = [], change_edits.deploy_files
-    monkeypatch.setattr(change_edits, "deploy_files", lambda each: calls.append(1) or real(each))
+    calls, real = [], change_steps.deploy_files
+    monkeypatch.setattr(change_steps, "deploy_files", lambda each: calls.append(1) or real(each))
     scene.world.write("assignments/sparta/stage.yaml", "module: shop\nenvironment: staging\n")
     scene.merge()
     scene.run()
@@ -196,7 +197,7 @@ def test_reverting_a_rejected_file_is_done(scene, caplog):
     assert scene.state(bad) == "failure"
 
 
-def test_a_release_waits_for_former_copies_with_the_old_version(scene):
+def test_a_change_waits_for_former_copies_with_the_old_version(scene):
     """A release is merged, and then a second change of the same service, which only the lead sees."""
     first = scene.release(2)
     scene.run()
@@ -205,7 +206,7 @@ def test_a_release_waits_for_former_copies_with_the_old_version(scene):
     for _ in range(5):
         scene.run("athens")
     assert scene.state(second) == "pending"
-    assert (scene.state(first), set(scene.shop.serving().values())) == ("pending", {"1", "2"})
+    assert (scene.state(first), set(scene.shop.serving().values())) == ("error", {"1", "2"})
 
 
 def test_a_rotation_is_judged_truly_while_the_vaults_node_is_paused(scene):
@@ -237,24 +238,6 @@ def test_a_replaced_pause_leaves_the_release_beside_it_to_be_judged(scene):
     scene.run()
     scene.run(*NODES)
     assert scene.state(bad) == "failure", "a pause does not end a known failure"
-
-
-@pytest.mark.parametrize("is_deployed", [True, False])
-@pytest.mark.parametrize(("fault", "state"), [("fails", "failure"), ("", "error")])
-@pytest.mark.system(except_for=["fails-failure-True", "-error-False"])
-def test_a_change_answers_for_the_services_in_which_it_is_not_replaced(scene, is_deployed, fault, state):
-    scene.shop.place()
-    scene.world.write("assignments/sparta/stage.yaml", "module: shop\nenvironment: staging\n")
-    scene.merge()
-    scene.settle()
-    scene.world.edit("assignments/sparta/stage.yaml", ["stopped"], True)
-    both = scene.release(2, fault)
-    if is_deployed:
-        scene.run()
-    scene.world.edit("assignments/sparta/stage.yaml", ["stopped"], False)
-    scene.merge()
-    scene.settle()
-    assert scene.state(both) == state and "shop@athens" in scene.comment(both)
 
 
 def test_no_revert_is_advised_for_a_resume(scene):

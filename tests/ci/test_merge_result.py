@@ -1,20 +1,17 @@
 """The evidence that a merged change needs, and what the forge gets to show."""
 
-from unittest.mock import Mock
-
 import pytest
 from markdown_it import MarkdownIt
 from msgspec.structs import replace
 
 from gitmesh.app.ci.ledger import MergedChange
 from gitmesh.app.ci.poster import Poster
-from gitmesh.assess.history import HistoryEntry, HistoryEvent
-from gitmesh.assess.merge_result import MergeScope, expect_merge, judge_merge, judge_replaced
+from gitmesh.assess.history import HistoryEvent
+from gitmesh.assess.merge_result import MergeScope, expect_merge, judge_merge, superseded_by
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.verdict import ChangeState
 from gitmesh.core.model.condition import Reason, Severity, retry_advice
 from gitmesh.core.model.failed_run import FailedRun
-from gitmesh.core.model.revision import RevisionPart
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
 from gitmesh.forge.base import STATUS_LENGTH, MergedRequest
 from gitmesh.forge.client import ForgeError
@@ -24,14 +21,10 @@ from gitmesh.report.status.merge_comment import MARKER, CommentFacts, render_com
 from gitmesh.report.status.mesh import render
 from gitmesh.report.status.verdict import brief_stage
 from tests.app.waiting.scripted_nodes import SEQ, failed, waiting
-from tests.app.waiting.shop_mesh import NEW, SHOP, THEIRS, reports
+from tests.app.waiting.shop_mesh import SHOP, reports
 from tests.forge.mock_forges import TOKEN, running_mock
 
-SCOPE = MergeScope(
-    commit="c" * 40,
-    services={SHOP: HistoryEvent.CHANGED},
-    running=[SHOP],
-)
+SCOPE = MergeScope(commit="c" * 40, services={SHOP: HistoryEvent.CHANGED})
 HOSTILE = ("````", "/merge", "@all fixes #1 <img src=x> <!-- advice -->", "\r/close", "ada@example.org")
 
 
@@ -54,12 +47,6 @@ def rejected():
         failed(SHOP, Reason.ROLLED_BACK), message="exited: ada@example.org", lines=HOSTILE[-1:], run=run
     )
     return result_in(on_athens(condition, shop="rolled-back"))
-
-
-def test_an_image_that_another_file_overrides_is_superseded():
-    status = reports(THEIRS)
-    images = {SHOP: dict.fromkeys(status.services[SHOP].images, NEW)}
-    assert result_in(status, replace(SCOPE, images=images)).state is ChangeState.SUPERSEDED
 
 
 def test_live_needs_an_answer_from_the_site():
@@ -113,6 +100,13 @@ def test_a_wait_is_described_without_its_code(reason, severity):
     assert reason not in brief_stage(replace(waiting("athens", reason), severity=severity)) != ""
 
 
+def test_a_wait_for_an_absent_node_names_the_copies_that_run_the_change():
+    status = reports(delphi={"conditions": [failed("delphi", Reason.NODE_SILENT)], "seq": 1})
+    result = result_in(status)
+    assert result.state is ChangeState.WAITING
+    assert f"- `{SHOP}`" in render_comment(result, CommentFacts())
+
+
 def test_a_release_waits_for_its_restore_point_and_fails_with_it():
     assert result_in(on_athens(waiting(SHOP, Reason.AWAITS_BACKUP))).state is ChangeState.WAITING
     result = result_in(on_athens(failed(SHOP, Reason.AWAITS_BACKUP, message="lost its storage")))
@@ -125,37 +119,6 @@ def test_status_offers_the_retry_of_a_release_job_as_a_whole_command():
     status = on_athens(failed(SHOP, Reason.RELEASE_FAILED, message=message))
     (line,) = (each for each in render(Overview.of(status), None).splitlines() if "--retry" in each)
     assert line.split()[:4] == ["try:", "gitmesh", "pull", "--retry"]
-
-
-@pytest.mark.parametrize("kind", ["github"])
-@pytest.mark.parametrize("is_private", [True, False])
-@pytest.mark.parametrize(
-    ("crash", "outcome", "state"),
-    [
-        (failed(SHOP, Reason.ROLLED_BACK), ConfigResult.FAILED, "failure"),
-        (waiting(SHOP, Reason.STARTING), ConfigResult.UNKNOWN, "error"),
-    ],
-)
-def test_a_crash_is_shown_if_it_is_reverted_before_its_result(posting, crash, outcome, state, is_private):
-    def reverted(newest_approval):
-        outcomes = {SHOP: [ConfigOutcome(newest_approval, newest_approval, outcome, 0)]}
-        status = on_athens(replace(crash, run=FailedRun("web", 1, 2, ("boom",))), outcomes=outcomes)
-        entry = Mock(
-            HistoryEntry,
-            service=SHOP,
-            approval=9,
-            result=outcome,
-            reason=crash.reason,
-            parts={RevisionPart.CONFIG},
-        )
-        return judge_replaced([entry], ["an edit"], status)
-
-    mock, post, settings = posting
-    settings.update(visibility="private" if is_private else "public", private=is_private)
-    post(reverted(9))
-    assert ("boom" in mock.objects["/repos/acme/mesh/issues/1/comments"][0]["body"]) is is_private
-    assert mock.requests[-1][2]["state"] == state
-    assert not reverted(10).last_problems, "a later version's crash is not this change's"
 
 
 @pytest.mark.parametrize("text", [*HOSTILE, "[a](b) *c* _d_ www.e.org GH-1 !2 :x: (`) ((( \\`@all` ~f"])
@@ -265,7 +228,7 @@ def test_a_long_status_has_the_error_and_ends_after_a_word(posting):
 @pytest.mark.parametrize("kind", ["github"])
 def test_a_commit_without_a_pull_request_is_linked_as_the_replacement(posting):
     mock, post, _ = posting
-    post(replace(judge_replaced((), ["an edit"]), replaced_by="d" * 40))
+    post(superseded_by("d" * 40))
     assert f"/commit/{'d' * 40})" in mock.objects["/repos/acme/mesh/issues/1/comments"][0]["body"]
 
 

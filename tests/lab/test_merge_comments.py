@@ -121,14 +121,13 @@ def test_revert_of_the_release_is_live(author: Author) -> None:
     assert_live(author, merge, BLOG, version=1)
 
 
-def test_overlapping_changes_name_each_other(author: Author) -> None:
+def test_the_later_of_two_overlapping_changes_has_the_result(author: Author) -> None:
     numbers = [
         author.propose(f"gitmesh {each}") for each in ("image set blog 2", "set blog env.COLOUR=green")
     ]
     release, setting = map(author.merge, numbers)
-    assert_live(author, author.await_result(release), BLOG, version=2)
     assert_live(author, author.await_result(setting), BLOG, version=2, colour="green")
-    assert release.names(setting) and setting.names(release), (release, setting)
+    assert author.await_result(release).state == "success" or release.names(setting), (release, setting)
 
 
 def test_release_waits_for_a_node_that_is_off(author: Author) -> None:

@@ -10,7 +10,13 @@ from tests.simulation.commands import check_advice_syntax, confirm_pauses, play_
 from tests.simulation.machines.machines import OPERATOR, TEAMMATE
 from tests.simulation.machines.network import Process
 from tests.simulation.oracle import plans
-from tests.simulation.oracle.comments import GREEN, advised_commands, check_comment, colour_of
+from tests.simulation.oracle.comments import (
+    GREEN,
+    advised_commands,
+    check_comment,
+    check_revert_is_newest,
+    colour_of,
+)
 from tests.simulation.oracle.ledger import Check, Falsehood
 from tests.simulation.oracle.outages import TIMER_SECONDS
 from tests.simulation.oracle.status import check_history, check_status
@@ -64,13 +70,14 @@ def _deploy(scene: Scene, before_push: Sequence[dict] = ()) -> None:
     machines = scene.machines
     if not _can_start(scene, CONTROLLER, CONTROLLER_NODE):
         return
-    reported = dict(machines.truth.reported)
+    reported, tip = dict(machines.truth.reported), scene.tip
     machines.run_controller(_racing(scene, CONTROLLER, before_push))
     for number, comment in scene.comments().items():
         if comment != scene.judged_comments.get(number, ""):
             scene.judged_comments[number], commit = comment, scene.ledger.main.commits[number]
             scene.say(f"the comment on commit {number} is {colour_of(comment)}")
             check_comment(scene.ledger, commit, comment, reported)
+            check_revert_is_newest(scene.ledger, commit, comment, tip)
             check_advice_syntax(scene, f"the comment on commit {number}", advised_commands(comment))
             if colour_of(comment) == GREEN:
                 confirm_pauses(scene, commit)

@@ -205,6 +205,37 @@ CASES = {
         change_comments("⏳", "⏭"),
         [Check.SUPERSEDED_COMMENT],
     ),
+    "refused change gives up without a repair": (
+        [{**merge("break-or-repair-main"), "unchecked": True}, *ROUND],
+        change_comments("❌", "⏭"),
+        [Check.SUPERSEDED_COMMENT],
+    ),
+    "change gives up for the service of another in its deployment": (
+        [merge("set-title", "shop", "t1"), merge(*RETITLE), merge("set-title", "shop", "t2"), *ROUND],
+        change_comments("⏳ Deploying `wiki", "⏭ Deploying `wiki"),
+        [Check.SUPERSEDED_COMMENT],
+    ),
+    "changes share a failure without a cause": (
+        [merge("set-image", "wiki", "1.1"), merge(*RETITLE), *LOOK],
+        report_working_containers_as_failed,
+        [Check.RED_COMMENT],
+    ),
+    "older change advises a revert": (
+        [merge(*CRASH), merge("set-title", "shop", "t1"), *LOOK],
+        change_comments("To return", "To undo"),
+        [Check.REVERT_ADVICE],
+    ),
+    "merge ignores its own preview": (
+        [command("open-or-close-preview", "1.1"), merge("open-or-close-preview", "1.2"), *LOOK],
+        change_started_containers(
+            lambda each: (
+                replace(each, settings=replace(each.settings, version="1.1"))
+                if each.service == "blog-pr-1"
+                else each
+            )
+        ),
+        [Check.GREEN_COMMENT],
+    ),
     "restart invents an update": (
         [command("restart", "wiki")],
         replace_attribute("gitmesh.host.operate.restart._restart_start_first", claim_an_update),

@@ -65,7 +65,7 @@ class Poster:
         earlier = change.rejected if change.rejected and change.rejected.digest == digest else None
         if earlier and 0 <= self.now - earlier.at < earlier.delay:
             return False
-        has_problems = bool(result.last_problems or (result.verdict and not result.verdict.is_done))
+        has_problems = bool(result.verdict and not result.verdict.is_done)
         shows_output = has_problems and self._is_private
         # A forge may mark a pull request as merged a moment after it has moved main.
         change.request = change.request or self.request_of(change.commit)
@@ -87,7 +87,7 @@ class Poster:
         """Return False if the forge rejects the status, even without our description and link."""
         state, line = result.state, status_line(result, shows_output=shows_output)
         has_failed = change.failure_line or change.failure_account
-        if result.replaced and has_failed and state is not ChangeState.DONE:
+        if has_failed and state is ChangeState.SUPERSEDED:
             state, line = ChangeState.FAILED, f"failed, then replaced: {change.failure_line}".rstrip(": ")
         elif state is ChangeState.FAILED:
             change.failure_line = status_line(result, shows_output=False)
@@ -135,7 +135,7 @@ class Poster:
             revert_command=change.revert_command,
             replacement=self._link_change(result.replaced_by) if result.replaced_by else "",
             blocker=self._link_change(result.blocked_by) if result.blocked_by else "",
-            overlaps=[self._link_change(each) for each in result.overlaps if each != result.replaced_by],
+            together=[self._link_change(each) for each in result.scope.together],
             earlier_failure=change.failure_account,
             shows_output=shows_output,
         )
@@ -223,5 +223,5 @@ def _digest(result: MergeResult) -> str:
     """Identify a result without its messages, whose times and counts would cause a post in every run."""
     causes = result.verdict.selection.causes if result.verdict else ()
     outputs = [(bool(each.condition.lines), bool(each.condition.excerpt)) for each in causes]
-    text = render_comment(result, CommentFacts()) + repr((outputs, result.blocked_by, result.overlaps))
+    text = render_comment(result, CommentFacts()) + repr((outputs, result.blocked_by, result.replaced_by))
     return hashlib.sha256(text.encode()).hexdigest()

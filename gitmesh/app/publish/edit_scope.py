@@ -22,15 +22,14 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.deploy_hints import COMMIT_AND_SYNC
 from gitmesh.app.workspace.local_git import committed_bytes
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.core.model.ids import assignment_of, module_of
-from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.preview import PREVIEW_PURGE_PREFIX
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.git.tree import open_tree, unadded_files
 from gitmesh.repo.yaml.document import read
 from gitmesh.text.safe import safe
 
-_SERVICE_FOLDERS = (
+_SERVICE_FILES = (
     "assignments/",
     "spreads/",
     "values/",
@@ -38,8 +37,9 @@ _SERVICE_FOLDERS = (
     "contracts/",
     "handed/",
     f"purges.d/{PREVIEW_PURGE_PREFIX}",
+    "rotations.yaml",
+    "rotations.d/",
 )
-_ROTATION_FILES = ("rotations.yaml", "rotations.d/")
 
 
 class EditScope(Struct, frozen=True):
@@ -124,41 +124,52 @@ def _describe_edits(clone: OperatorClone, paths: Collection[str]) -> str:
 
 
 def affected_services(clone: OperatorClone, paths: Collection[str], base: str = "HEAD^") -> EditScope:
-    """Return the services that the edits of `paths` since `base` change."""
-    rotates = any(path.startswith(_ROTATION_FILES) for path in paths)
-    others = {path for path in paths if not path.startswith((*_SERVICE_FOLDERS, *_ROTATION_FILES))}
+    """Return the services whose revisions the edits of `paths` since `base` alter, and their providers."""
+    others = {path for path in paths if not path.startswith(_SERVICE_FILES)}
     if others == {"mesh.yaml"} and _settings_at(clone, base) == _settings_at(clone, "HEAD"):
         others = set()
     if not paths or others:
         return EditScope()
-    # Imported late, so that it loads while the git host deploys.
-    from gitmesh.app.checks.plan import UnresolvedCommitError, plan_checkout
+    # Imported late, so that they load while the git host deploys.
     from gitmesh.app.workspace.deploy_files import deploy_files
+    from gitmesh.core.model.revision import altered_revisions, asked_providers, read_revisions
 
-    try:
-        change = plan_checkout(open_mesh(clone.folder, "HEAD"), base)
-    except UnresolvedCommitError:  # the commit fixes a refused main, so it releases earlier changes too
+    before = open_mesh(clone.folder, base)
+    if not (old_files := deploy_files(before)):  # a repair of main releases earlier changes too
         return EditScope()
-    if rotates and not change.plan.secrets:  # an abandoned rotation has no plan
+    # With an earlier record, the commit could allocate a port of its base again.
+    after = replace(open_mesh(clone.folder, "HEAD", like=before), record=before.resolve()[0].record)
+    if not (new_files := deploy_files(after)):
         return EditScope()
-    concerned = set(change.plan.affected)
-    if not concerned and (published := deploy_files(change.head)) and published == deploy_files(change.base):
+    if old_files == new_files:
         return EditScope(None)
-    for secret in change.plan.secrets if rotates else ():
-        concerned.update(filter(None, (assignment_of(secret.step.subject), secret.applier, *secret.readers)))
-    assignments = {**change.base.mesh.assignments, **change.head.mesh.assignments}
-    # Previews follow their module, but a broken one must not fail that module's release.
-    awaited = {id_ for id_, each in assignments.items() if not each.disposable or each.at.file in paths}
+    old, new = read_revisions(old_files), read_revisions(new_files)
+    altered, providers = altered_revisions(old, new).keys(), asked_providers(old, new)
+    kept = (providers - altered) & old.keys() & new.keys()
+    only_serving = {id_ for id_ in kept if old[id_].consumer_files.files == new[id_].consumer_files.files}
+    return EditScope(
+        _names_to_await({*altered, *providers}, only_serving, paths, before.mesh, after.mesh), only_serving
+    )
+
+
+def _names_to_await(
+    ids: Collection[str], only_serving: Collection[str], paths: Collection[str], before: Mesh, after: Mesh
+) -> list[str]:
+    sides, modules = (
+        (*before.assignments.values(), *after.assignments.values()),
+        {**before.modules, **after.modules},
+    )
     # The name of a service also selects its replicas, including those that the commit removes.
-    sides = (*change.base.mesh.assignments.values(), *change.head.mesh.assignments.values())
     replicated = {each.module for each in sides if each.replicas}
-    # Without a provision of its own, such a service is only called, and its route takes the calls.
-    serving = (assignments[id_] for id_ in change.plan.only_serving & assignments.keys())
-    modules = {**change.base.mesh.modules, **change.head.mesh.modules}
-    concerned -= {each.id for each in serving if each.replicas and not modules[each.module].provides}
-    affected = (id_ for id_ in concerned if id_ in awaited or module_of(id_) in replicated)
-    names = sorted({module_of(id_) if module_of(id_) in replicated else id_ for id_ in affected})
-    return EditScope(names, change.plan.only_serving)
+    names = set()
+    for each in sides:
+        # Previews follow their module, but a broken one must not fail that module's release.
+        only_follows = each.disposable and each.at.file not in paths
+        # Without a provision of its own, such a service is only called, and its route takes the calls.
+        is_only_called = each.id in only_serving and each.replicas and not modules[each.module].provides
+        if each.id in ids and not (only_follows or is_only_called):
+            names.add(each.module if each.module in replicated else each.id)
+    return sorted(names)
 
 
 def unassigned_modules(clone: OperatorClone, paths: Collection[str]) -> list[str]:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.core.resolve.resolver import resolve
 from gitmesh.deploy.resolve_commit import compose_or_refuse
 
 
@@ -14,6 +15,12 @@ def deploy_files(checkout: Checkout | None) -> Mapping[str, bytes]:
     if checkout is None or checkout.resolve()[1]:
         return {}
     return compose_or_refuse(checkout.resolve()[0], checkout.files)[0]
+
+
+def deployed_files(checkout: Checkout) -> Mapping[str, bytes]:
+    """Like `deploy_files` for a commit that was deployed, which may fail the checks of a newer release."""
+    resolution = None if checkout.refused else resolve(checkout.mesh, checkout.record, validate=False)
+    return compose_or_refuse(resolution, checkout.files)[0] if resolution and resolution.complete else {}
 
 
 def deploys_alike(folder: Path, one: str, other: str) -> bool | None:

@@ -159,7 +159,7 @@ def _conclusion(verdict: ChangeVerdict) -> tuple[str, str]:
     """Return the state of the change, and the command that it calls for, if any."""
     outcome, deployed = verdict.outcome, _deployed(verdict)
     if verdict.state is ChangeState.SUPERSEDED:
-        return "this change was pushed, but a later commit has replaced it", REVIEW_LATER_COMMITS
+        return "this change was pushed, but a later commit has superseded it", REVIEW_LATER_COMMITS
     if outcome is Outcome.INCOMPLETE and verdict.gaps_of(GapKind.UNCONFIRMED):
         return f"{deployed}, but not known to work", "gitmesh upgrade"
     if _absences(verdict) and outcome is Outcome.HEALTHY:

@@ -202,6 +202,20 @@ def altered_revisions(
     return {lead: each for lead, each in parts.items() if each}
 
 
+def asked_providers(old: Mapping[str, Revision], new: Mapping[str, Revision]) -> set[str]:
+    """Return the providers that gain or lose a consumer, or get another request or credential from one."""
+    found: set[str] = set()
+    for lead in old.keys() | new.keys():
+        sides = old.get(lead, Revision()), new.get(lead, Revision())
+        for to in sides[0].providers.keys() | sides[1].providers.keys():
+            was, now = (
+                (each.providers.get(to), each.requests.get(to), each.secrets.get(to)) for each in sides
+            )
+            if was != now:
+                found.update(each.providers[to][0] for each in sides if to in each.providers)
+    return found
+
+
 def _add_copies(revisions: dict[str, Revision], declaration: _Document) -> None:
     for id_, spec in declaration.assignments.items():
         if copy := _read_copy(bytes(spec)):

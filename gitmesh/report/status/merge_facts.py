@@ -78,6 +78,12 @@ def serving_rows(status: MeshStatus, scope: MergeScope) -> Iterator[str]:
             yield f"{code(id_)} has not confirmed which version it serves."
 
 
+def updated_copies(status: MeshStatus, scope: MergeScope) -> list[str]:
+    """Return the copies that are confirmed to serve the change."""
+    copies = (each for lead in scope.services for each in _copies(status, lead))
+    return [id_ for node, id_ in copies if not node.silent and _serving(status, node, id_) is Serving.CURRENT]
+
+
 def _copies(status: MeshStatus, lead: str) -> list[tuple[NodeStatus, str]]:
     nodes = ((node_running(status, id_), id_) for id_ in status.copies_of(lead))
     return [(node, id_) for node, id_ in nodes if node and id_ in node.assignments]

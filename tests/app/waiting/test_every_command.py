@@ -313,12 +313,11 @@ def test_verdict_of_each_command(waits, name):
             "node behind, node silent, node paused, no sign of the service, secret rotating",
         ),
         (ChangeState.FAILED, "rolled back, job failed, dead edge, only node sees 502"),
-        (ChangeState.SUPERSEDED, "stopped"),
     ],
 )
 def test_verdict_on_a_merged_pull_request(expected, names):
     """The controller does not wait or request sites, so it has no column."""
-    scope = MergeScope(services={SHOP: HistoryEvent.CHANGED}, running=[SHOP])
+    scope = MergeScope(services={SHOP: HistoryEvent.CHANGED})
     for name in names.split(", "):
         status = STATES[name](Expectation()).status
         assert judge_merge(scope, expect_merge(scope, status), status).state is expected, name

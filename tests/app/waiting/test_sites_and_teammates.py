@@ -15,7 +15,7 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.remove_node.waits import RemovalWaits
 from gitmesh.app.waiting.await_restore import await_restore
 from gitmesh.app.waiting.await_service import await_service
-from gitmesh.app.waiting.pushed_change import replaced_edits, sites_of
+from gitmesh.app.waiting.pushed_change import sites_of
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assess.expectation import SiteAnswer
 from gitmesh.assess.expiry import Expiry
@@ -356,6 +356,10 @@ def test_sync_commit_judges_its_own_change_beside_another_failure(team, site, no
 
 
 def test_a_rotation_awaits_only_its_consumer_and_provider(team, site, nodes):
+    # Only an enrolled node has a slice, which has the versions of its secrets.
+    keys = "keys: {{sign: 'ed25519:{0}A=', seal: 'x25519:{0}E=', epoch: 1}}\n"
+    paths = enumerate(path for path in MESH if path.startswith("nodes/"))
+    team.teammate_pushes({path: MESH[path] + keys.format(f"{n}{'A' * 41}") for n, path in paths})
     nodes.report(reports(athens={"conditions": [failed(SHOP, Reason.UNHEALTHY)]}))
     done = gitmesh("rotate", "gitea.database", "--yes", "--sync", f"--repo={team.mesh}", "--format=json")
     assert set(json.loads(done.stdout)["sync"]["serving"]) == {"gitea@athens", "postgres@sparta"}
@@ -419,10 +423,9 @@ def test_subprocesses_of_tests_request_no_site():
 # --- Teammates ---
 
 
-def test_a_later_commit_that_keeps_the_change_is_no_failure(change, team, nodes):
+def test_a_later_commit_that_keeps_the_revision_is_no_failure(change, team, nodes):
     def report():
-        edited = team.on_origin(ASSIGNMENT).replace(HOST, "store.example.org")
-        nodes.report(pushing(team, {ASSIGNMENT: edited}, conditions=[failed(MAIN, Reason.MAIN_REFUSED)]))
+        nodes.report(pushing(team, {"notes.txt": ""}, conditions=[failed(MAIN, Reason.MAIN_REFUSED)]))
         return nodes.script[0]()
 
     nodes.report(report)
@@ -466,7 +469,7 @@ def test_a_change_is_everything_that_the_clone_pushed(team, site, nodes, is_own,
     assert gitmesh("sync", "--commit", f"--repo={team.mesh}").exit_code == code
 
 
-def test_a_later_edit_of_another_line_in_a_modules_file_is_no_failure(team, site, nodes):
+def test_a_later_edit_of_the_same_service_supersedes_the_change(team, site, nodes):
     path, with_file = (
         "modules/shop/shop.conf",
         f"{module(NEW)}    files: {{/shop.conf: {{from: shop.conf}}}}\n",
@@ -475,8 +478,8 @@ def test_a_later_edit_of_another_line_in_a_modules_file_is_no_failure(team, site
     git(team.mesh, "push", "-q")
     team.commit({path: "workers 2\ntimeout 1\n"})
     nodes.report(pushing(team, {path: "workers 2\ntimeout 2\n"}, NEW))
-    done = gitmesh("sync", "--commit", f"--repo={team.mesh}")
-    assert done.exit_code == 0, done.output
+    done = gitmesh("sync", "--commit", f"--repo={team.mesh}", "--format=json")
+    assert (done.exit_code, json.loads(done.stdout)["verdict"]) == (1, "superseded"), done.output
 
 
 def test_add_fails_if_its_image_is_replaced(team, site, nodes):
@@ -486,28 +489,3 @@ def test_add_fails_if_its_image_is_replaced(team, site, nodes):
     with pytest.raises(CommandError) as raised:
         await_service(open_mesh(team.mesh), SHOP, None, 1, print)
     assert raised.value.command.startswith("git log")
-
-
-@pytest.mark.parametrize(
-    ("path", "before", "ours", "theirs", "is_replaced"),
-    [
-        ("a.yaml", "a: 1", "a: 2", "a: 2\nb: 1", False),
-        ("a.yaml", "a: 1\nb: 1", "a: 2\nb: 1", "a: 2\nb: 2", False),
-        ("a.yaml", "a: 1", "a: 2", "a: 3", True),
-        ("a.yaml", None, "a: {b: 1}", "a: {b: 1, c: 1}", False),
-        ("a.yaml", None, "a: {b: 1}", "a: {c: 1}", True),
-        ("a.yaml", "a: 1\nb: 1", "a: 1", "a: 1\nb: 2", True),
-        ("a.yaml", "a: [x]", "a: [x, y]", "a: [y, z]", False),
-        ("a.yaml", "a: [x]", "a: [x, y]", "a: [x, z]", True),
-        ("a.yaml", "a: [x, y]", "a: [x]", "a: [y, x, z]", True),
-        ("a.yaml", "a: [x, y]", "a: [y, x]", "a: [x, y]", True),
-        ("a.yaml", None, "", None, True),
-        ("a.yaml", "a: 1", None, "a: 2", True),
-        ("a.conf", "x\ny", "x\nz", "w\nz", False),
-        ("a.conf", "x\ny", "x\nz", "x\nw", True),
-    ],
-)
-def test_only_edits_of_the_same_value_replace_each_other(team, path, before, ours, theirs, is_replaced):
-    base = "origin/main" if before is None else team.commit({path: before})
-    commits = [team.commit({path: each}) for each in (ours, theirs)]
-    assert bool(list(replaced_edits(team.mesh, base, *commits))) is is_replaced

@@ -30,6 +30,7 @@ GREEN, RED, SUPERSEDED, PENDING = "✅", "❌", "⏭", "⏳"
 _ROW = re.compile(r"^- `([\w-]+@\w+)`:? (.*)$", re.MULTILINE)
 _REVERT = re.compile(r"^git revert .*$", re.MULTILINE)
 _ADVISES_REVERT = re.compile(r"To undo|\bgit revert|\*\*Revert\*\*")
+_UNKNOWN_CAUSE = "The cause is unknown"
 _OF_ADDRESS = {"lead", "replicas", "host"}
 """The parts of `shop` that decide the address which its callers get."""
 _COMMAND = re.compile(r"`(gitmesh [^`]+)`")
@@ -75,19 +76,36 @@ def check_comment(ledger: Ledger, commit: Commit, comment: str, reported: Mappin
 
 
 def why_not_superseded(ledger: Ledger, commit: Commit) -> Iterator[Falsehood]:
-    def touched(each: Commit) -> set[str]:
+    def touched(each: Commit, *, is_earlier: bool = False) -> set[str]:
         parent = ledger.main.parent_of(each)
         has_new_caller = {*each.callers} - {*parent.callers}
         has_new_address = {*each.services["shop"].changed_parts(parent.services["shop"])} & _OF_ADDRESS
-        is_about_calls = has_new_caller if each is commit else has_new_address
+        is_about_calls = has_new_caller if is_earlier else has_new_address
         # A new address also alters each caller, which a later commit may remove.
         gone = {*parent.callers} - {*each.callers}
-        callers = (each.callers if has_new_address else ()) if each is commit else gone
+        callers = (each.callers if has_new_address else ()) if is_earlier else gone
         altered = (*ledger.main.changed_services(each), *(f"caller@{node}" for node in callers))
         return {*each.paths, *altered, *(["calls"] if is_about_calls else [])}
 
-    if all(touched(commit).isdisjoint(touched(each)) for each in ledger.main.since(commit)[1:]):
+    if any(commit in _deployed_with(ledger, each) for each in _repairs_after(ledger, commit)):
+        return  # a repair of main answers for all the commits that it releases
+    answered, is_repair = touched(commit, is_earlier=True), ledger.main.parent_of(commit).is_refused
+    for each in reversed(
+        _deployed_with(ledger, commit)[:-1]
+    ):  # it also answers for those that share its result
+        if (
+            is_repair
+            or each.is_refused
+            or not touched(each, is_earlier=True).isdisjoint(touched(commit) | answered)
+        ):
+            answered |= touched(each, is_earlier=True)
+    if all(answered.isdisjoint(touched(each)) for each in ledger.main.since(commit)[1:]):
         yield Falsehood("not-replaced", "no later commit has changed its files or services")
+
+
+def _repairs_after(ledger: Ledger, commit: Commit) -> list[Commit]:
+    later = ledger.main.since(commit)[1:]
+    return [each for each in later if ledger.main.parent_of(each).is_refused and not each.is_refused]
 
 
 def _only_undoes_undeployed_changes(ledger: Ledger, commit: Commit) -> bool:
@@ -105,11 +123,25 @@ def _check_blame(ledger: Ledger, commit: Commit, comment: str, claim: str) -> No
     innocence = [Falsehood("innocent", "this change has broken nothing")]
     account = comment.partition("<!-- advice -->")[0]
     is_outage = names_outage(ledger, account, commit.moment, or_idle_node=True)
-    is_founded = is_outage or may_have_caused_failure(ledger, commit, account)
+    suspects = _deployed_with(ledger, commit) if _UNKNOWN_CAUSE in account else [commit]
+    is_founded = is_outage or any(may_have_caused_failure(ledger, each, account) for each in suspects)
     ledger.judge(Check.RED_COMMENT, claim, [] if is_founded else innocence)
     if _ADVISES_REVERT.search(comment):
         is_suspect = may_have_caused_failure(ledger, commit)
         ledger.judge(Check.REVERT_ADVICE, f"{claim} and advises a revert", [] if is_suspect else innocence)
+
+
+def check_revert_is_newest(ledger: Ledger, commit: Commit, comment: str, tip: Commit) -> None:
+    """`tip` is main's when the run began, because a later merge may have come too late for it."""
+    if _ADVISES_REVERT.search(comment):
+        later = [Falsehood("not-newest", "main has a later commit")] if commit.number < tip.number else []
+        ledger.judge(Check.REVERT_ADVICE, f"the comment on commit {commit.number} advises a revert", later)
+
+
+def _deployed_with(ledger: Ledger, commit: Commit) -> list[Commit]:
+    """Return the commit, and the earlier ones that its first deployment also released."""
+    previous = max(each.number for each in ledger.main.deployed() if each.number < commit.number)
+    return ledger.main.commits[previous + 1 : commit.number + 1]
 
 
 # --- The rows about single copies ---
@@ -193,7 +225,7 @@ _STATEMENTS: dict[str, Statement] = {
     "live": _is_live,
     "running": _runs,
     r"but its front page answers HTTP 500|is \*\*down\*\*": Copy.is_down,
-    "removed|stopped|now is stopped": Copy.is_gone,
+    "removed|stopped": Copy.is_gone,
     "with the requested secret": _has_new_secret,
     "does not have the supplied secret": _lacks_secret,
     "but it lacks a certificate": _lacks_certificate,
@@ -202,12 +234,12 @@ _STATEMENTS: dict[str, Statement] = {
     "still serves the previous version": Copy.serves_previous,
     "has not started this change": Copy.has_not_started,
     "site unverified|has not confirmed which version it serves": Copy.is_unconfirmed,
-    "now (has the image .*|is not assigned)": Copy.is_unconfirmed,  # this describes main
     # `_false_row` checks those of these that the nodes decide.
     r"version `.*`|\d+ copies|<https://.*>|preview|in `staging`": Copy.is_unconfirmed,
 }
 _HEADINGS: dict[str, Statement] = {
     "`.*` is down( on .*)?": Copy.is_down,
     "`.*` is down without a certificate": _lacks_certificate,
-    "the previous version of `.*` still serves|`.*` still runs": _runs,
+    "the previous version of `.*` still serves": Copy.serves_previous,
+    "`.*` still runs": _runs,
 }

@@ -104,9 +104,15 @@ def why_not_gone(ledger: Ledger, since: int, copy: str) -> Iterator[Falsehood]:
         yield Falsehood("not-stopped", f"{copy} never stopped")
 
 
+def services_answered_for(ledger: Ledger, commit: Commit) -> list[str]:
+    """A preview that only follows its template is no part of the template's change."""
+    edits_preview = any(path.endswith(f"/{PREVIEW}.yaml") for path in commit.paths)
+    return [name for name in ledger.main.changed_services(commit) if name != PREVIEW or edits_preview]
+
+
 def unmet_parts(ledger: Ledger, commit: Commit) -> Iterator[Falsehood]:
     """Yield the parts of a commit's change that have not been true at any moment since its push."""
-    for service in ledger.main.changed_services(commit):
+    for service in services_answered_for(ledger, commit):
         old, new = ledger.main.parent_of(commit).services[service], commit.services[service]
         for node in sorted({*old.running_on} - {*new.running_on}):
             yield from why_not_gone(ledger, commit.moment, f"{service}@{node}")
@@ -234,7 +240,7 @@ def may_have_caused_failure(ledger: Ledger, commit: Commit, account: str = "") -
     parent = ledger.main.parent_of(commit)
     if commit.is_refused and not parent.is_refused:
         return True
-    changed = ledger.main.changed_services(commit)
+    changed = services_answered_for(ledger, commit)
     consumers = [name for name, each in commit.services.items() if each.provider in _moved(parent, commit)]
     for service in {*changed, *consumers}:
         intents = [each.services[service] for each in _answered_for(ledger, commit)]
