@@ -6,7 +6,7 @@ then decide whether waiting can help.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from enum import StrEnum
 
 from msgspec import Struct
@@ -48,6 +48,14 @@ class Outcome(StrEnum):
     TIMED_OUT = "timed-out"
 
 
+class SharedFailure(Struct, frozen=True):
+    """The earlier `changes` of the same services in a failed deployment, each described by its commit."""
+
+    changes: Mapping[str, str]
+    commands: Sequence[str]
+    """The rollbacks to the previous deployment, for the services whose problems suggest none."""
+
+
 class ChangeVerdict(Struct, frozen=True):
     """The `state` of a change, with its reasons: the `gaps`, and the problems in `selection`.
 
@@ -60,6 +68,7 @@ class ChangeVerdict(Struct, frozen=True):
     expected: Expectation
     evidence: Evidence
     is_blocked: bool = False
+    shared_failure: SharedFailure | None = None
 
     @property
     def status(self) -> MeshStatus:

@@ -6,7 +6,6 @@ Only revisions are compared. Nothing asks whether an edit has survived later one
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from itertools import takewhile
 from pathlib import Path
 
 from msgspec import Struct
@@ -20,7 +19,7 @@ from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.revision import altered_revisions, read_revisions
 from gitmesh.repo.git.approved_commit import PastApproval
-from gitmesh.repo.git.log import is_ancestor, main_line
+from gitmesh.repo.git.log import main_line
 from gitmesh.repo.git.tree import changed_files
 from gitmesh.repo.load.last_record import record_at
 
@@ -55,12 +54,6 @@ class ChangeSteps:
     def __init__(self, repo: Path, history: ServiceHistory, boundaries: Collection[str]) -> None:
         self.repo, self.history, self._boundaries = repo, history, boundaries
         self._known: dict[tuple[str, str], list[ChangeStep]] = {}
-
-    def first_approval(self, commit: str) -> PastApproval | None:
-        approvals = list(
-            takewhile(lambda e: is_ancestor(self.repo, commit, e.commit), self.history.approvals)
-        )
-        return approvals[-1] if approvals else None
 
     def of_deployment(self, approval: PastApproval, base: str, commit: str) -> list[ChangeStep]:
         """Return the steps of the deployment that first had the change from `base` to `commit`."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import islice, takewhile
 from pathlib import Path
 
 import msgspec
@@ -26,7 +26,7 @@ from gitmesh.core.model.revision import (
 )
 from gitmesh.repo.git.approved_commit import PastApproval, past_approvals
 from gitmesh.repo.git.history import changed_paths, files_at
-from gitmesh.repo.git.log import Commit, commits
+from gitmesh.repo.git.log import Commit, commits, is_ancestor
 from gitmesh.text.release_notes import listed_commits
 
 _MAX_COMMITS = 20
@@ -123,6 +123,11 @@ class ServiceHistory:
     def deployed_with(self, entry: HistoryEntry) -> set[str]:
         """Return the IDs of all commits that the entry's approval deployed."""
         return {each.id for each in self._range(entry.approval, entry.commit)[0]}
+
+    def first_approval(self, commit: str) -> PastApproval | None:
+        """Return the approval that first deployed `commit`, if any has."""
+        later = list(takewhile(lambda each: is_ancestor(self._repo, commit, each.commit), self.approvals))
+        return later[-1] if later else None
 
     def commit_before(self, approval: PastApproval) -> str:
         """Return the commit that was deployed before the approval's, or "" for the first."""

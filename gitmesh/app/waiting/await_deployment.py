@@ -11,6 +11,7 @@ from time import monotonic
 from msgspec.structs import replace
 
 from gitmesh.app.remote.access import ssh_prefix_lookup
+from gitmesh.app.waiting.shared_failure import with_shared_failure
 from gitmesh.app.waiting.sync_rounds import Polling, sync_rounds
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.assess.causes import Cause
@@ -51,7 +52,7 @@ def await_deployment(
             elif verdict.evidence.probes and not verdict.gaps_of(GapKind.SITE_ERROR):
                 site_failure.track([])
             if _ends_wait(verdict, seconds, polling):
-                return verdict
+                return with_shared_failure(verdict, checkout.folder)
             # Other work, such as a transfer, may delay the verdict on a failure for hours.
             is_current = verdict.is_deployed and not verdict.evidence.awaited
             causes = verdict.selection.causes
@@ -65,7 +66,7 @@ def await_deployment(
             for line in dict.fromkeys(stage_lines(verdict, lasting)):
                 on_waiting(line)
     if verdict.state is ChangeState.FAILED and verdict.gaps_of(GapKind.SITE_ERROR):
-        return verdict
+        return with_shared_failure(verdict, checkout.folder)
     return replace(verdict, state=ChangeState.WAITING, is_blocked=False)
 
 

@@ -97,6 +97,7 @@ def sync_with_progress(
         "status": as_json(overview),
         "unreachable_sites": _unforwarded_sites(verdict),
         "unverified_sites": verdict.unverified,
+        "shared_failure": to_builtins(verdict.shared_failure),
     }
     # If the change alters no service, no problem can be its own.
     is_unrelated = verdict.is_done and not verdict.expected.healthy

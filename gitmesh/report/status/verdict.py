@@ -105,7 +105,15 @@ def stage_lines(verdict: ChangeVerdict, lasting: Collection[Cause], *, folds: bo
 
 def closing_lines(verdict: ChangeVerdict, *, serving: bool = True) -> list[str]:
     """Return what the final status does not show: the remaining gaps, then the caveats."""
-    return [*gap_lines(verdict), *_vault_notes(verdict), *caveat_lines(verdict, serving=serving)]
+    caveats = caveat_lines(verdict, serving=serving)
+    return [*gap_lines(verdict), *_vault_notes(verdict), *caveats, *_shared_failure_lines(verdict)]
+
+
+def _shared_failure_lines(verdict: ChangeVerdict) -> Iterator[str]:
+    if shared := verdict.shared_failure:
+        yield "the cause is unknown, because this change was deployed together with:"
+        yield from (f"  {each}" for each in shared.changes.values())
+        yield from (f"  try: {each}" for each in shared.commands)
 
 
 def gap_lines(verdict: ChangeVerdict) -> list[str]:

@@ -4,9 +4,14 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.app.waiting.pushed_change import LaterCommits
+from gitmesh.app.waiting.shared_failure import with_shared_failure
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.assess.expectation import Evidence
-from tests.app.waiting.shop_mesh import NEW, reports
+from gitmesh.assess.expectation import Evidence, Expectation
+from gitmesh.assess.verdict import judge
+from gitmesh.core.model.condition import Reason
+from gitmesh.report.status.verdict import closing_lines
+from tests.app.waiting.scripted_nodes import failed
+from tests.app.waiting.shop_mesh import NEW, SHOP, reports
 from tests.world import World, git
 
 pytestmark = pytest.mark.integration
@@ -36,3 +41,34 @@ def test_a_later_service_does_not_take_the_port_that_a_change_was_allocated(tmp_
     write_service(world, "blog", "http")
     evidence = later.add_to(Evidence(replace(reports(), commit=deploy(world))))
     assert (evidence.is_descendant, evidence.replaced) == (True, [])
+
+
+def failed_wait(world, reason):
+    """Return the verdict of a wait for the clone's commit, whose service has failed for this reason."""
+    status = reports(athens={"conditions": [failed(SHOP, reason)], "assignments": {SHOP: "failed"}})
+    commit = deploy(world)
+    expected = Expectation(commit=commit, names=[SHOP], healthy=True, awaits_timers=False)
+    return with_shared_failure(judge(expected, Evidence(replace(status, commit=commit))), world.mesh)
+
+
+@pytest.mark.parametrize("reason", [Reason.CONTAINER_ENDED, Reason.ROLLED_BACK])
+def test_a_failure_lists_the_earlier_changes_of_its_service_that_were_deployed_with_it(tmp_path, reason):
+    world = World.begin(tmp_path)
+    write_service(world, "shop", "http")
+    previous = deploy(world)
+    write_service(world, "shop", "http", "admin")
+    world.commit_push()
+    earlier = git(world.mesh, "rev-parse", "HEAD")
+    write_service(world, "blog", "http")
+    world.commit_push()
+    write_service(world, "shop", "http", "admin", "metrics")
+    verdict = failed_wait(world, reason)
+    assert list(verdict.shared_failure.changes) == [earlier]
+    # For a rolled-back update, the status has its own advice, which needs the nodes' outcomes.
+    rollback = f"gitmesh rollback {SHOP} --to {previous[:10]} --sync"
+    assert verdict.shared_failure.commands == ([rollback] if reason is Reason.CONTAINER_ENDED else [])
+    text = "\n".join(closing_lines(verdict))
+    assert earlier[:7] in text and all(each in text for each in verdict.shared_failure.commands)
+
+    write_service(world, "shop", "http")
+    assert failed_wait(world, reason).shared_failure is None
