@@ -11,8 +11,10 @@ from dataclasses import replace
 
 from tests.simulation.oracle.copies import Copy, Statement
 from tests.simulation.oracle.effects import (
+    changed_together,
     changed_values,
     ever,
+    explains_failure,
     has_new_token,
     has_reverted_secret,
     has_values,
@@ -20,6 +22,7 @@ from tests.simulation.oracle.effects import (
     served_since,
     unmet_parts,
     why_not_reached,
+    why_not_superseded,
 )
 from tests.simulation.oracle.intent import SERVICES, Commit
 from tests.simulation.oracle.ledger import Check, Falsehood, Ledger
@@ -30,9 +33,6 @@ GREEN, RED, SUPERSEDED, PENDING = "✅", "❌", "⏭", "⏳"
 _ROW = re.compile(r"^- `([\w-]+@\w+)`:? (.*)$", re.MULTILINE)
 _REVERT = re.compile(r"^git revert .*$", re.MULTILINE)
 _ADVISES_REVERT = re.compile(r"To undo|\bgit revert|\*\*Revert\*\*")
-_UNKNOWN_CAUSE = "The cause is unknown"
-_OF_ADDRESS = {"lead", "replicas", "host"}
-"""The parts of `shop` that decide the address which its callers get."""
 _COMMAND = re.compile(r"`(gitmesh [^`]+)`")
 
 
@@ -58,6 +58,7 @@ def check_comment(ledger: Ledger, commit: Commit, comment: str, reported: Mappin
     claim = f"the comment on commit {commit.number} says {text[:200]!r}"
     if colour == GREEN:
         claims_no_effect = "Nothing to deploy" in comment or "affects no service" in comment
+        # Excuse "void merge": a change that only undoes undeployed ones has nothing to deploy.
         is_void = claims_no_effect and _only_undoes_undeployed_changes(ledger, commit)
         ledger.judge(Check.GREEN_COMMENT, claim, [] if is_void else unmet_parts(ledger, commit))
         ledger.confirmed.setdefault(commit.number, ledger.main.tip.number)
@@ -66,46 +67,15 @@ def check_comment(ledger: Ledger, commit: Commit, comment: str, reported: Mappin
         ledger.judge(Check.COMMENT_FACTS, claim, _false_heading(ledger, commit, comment))
     elif colour == SUPERSEDED:
         ledger.judge(Check.SUPERSEDED_COMMENT, claim, why_not_superseded(ledger, commit))
-    for id_, row in _ROW.findall(comment) if colour in (GREEN, RED) else ():
+    for id_, row in _ROW.findall(comment):
         service, _, node = id_.partition("@")
         if service in SERVICES:
-            # A red comment describes the present, and a green one the change's result.
-            since = max(commit.moment, reported[node]) if colour == RED else commit.moment
+            # A green comment describes the change's result, and any other the present.
+            since = commit.moment if colour == GREEN else max(commit.moment, reported[node])
             copy = Copy(ledger, id_, since, changed_values(ledger, commit, service))
-            ledger.judge(Check.COMMENT_FACTS, claim, _false_row(copy, row))
-
-
-def why_not_superseded(ledger: Ledger, commit: Commit) -> Iterator[Falsehood]:
-    def touched(each: Commit, *, is_earlier: bool = False) -> set[str]:
-        parent = ledger.main.parent_of(each)
-        has_new_caller = {*each.callers} - {*parent.callers}
-        has_new_address = {*each.services["shop"].changed_parts(parent.services["shop"])} & _OF_ADDRESS
-        is_about_calls = has_new_caller if is_earlier else has_new_address
-        # A new address also alters each caller, which a later commit may remove.
-        gone = {*parent.callers} - {*each.callers}
-        callers = (each.callers if has_new_address else ()) if is_earlier else gone
-        altered = (*ledger.main.changed_services(each), *(f"caller@{node}" for node in callers))
-        return {*each.paths, *altered, *(["calls"] if is_about_calls else [])}
-
-    if any(commit in _deployed_with(ledger, each) for each in _repairs_after(ledger, commit)):
-        return  # a repair of main answers for all the commits that it releases
-    answered, is_repair = touched(commit, is_earlier=True), ledger.main.parent_of(commit).is_refused
-    for each in reversed(
-        _deployed_with(ledger, commit)[:-1]
-    ):  # it also answers for those that share its result
-        if (
-            is_repair
-            or each.is_refused
-            or not touched(each, is_earlier=True).isdisjoint(touched(commit) | answered)
-        ):
-            answered |= touched(each, is_earlier=True)
-    if all(answered.isdisjoint(touched(each)) for each in ledger.main.since(commit)[1:]):
-        yield Falsehood("not-replaced", "no later commit has changed its files or services")
-
-
-def _repairs_after(ledger: Ledger, commit: Commit) -> list[Commit]:
-    later = ledger.main.since(commit)[1:]
-    return [each for each in later if ledger.main.parent_of(each).is_refused and not each.is_refused]
+            # Excuse "pending stage": a row that starts with no known statement says what is awaited.
+            if colour != PENDING or _statement(row.removesuffix(".").split(", ")[0]):
+                ledger.judge(Check.COMMENT_FACTS, claim, _false_row(copy, row))
 
 
 def _only_undoes_undeployed_changes(ledger: Ledger, commit: Commit) -> bool:
@@ -122,13 +92,18 @@ def _check_blame(ledger: Ledger, commit: Commit, comment: str, claim: str) -> No
     """An outage justifies a red comment, but not the advice to revert a change that has broken nothing."""
     innocence = [Falsehood("innocent", "this change has broken nothing")]
     account = comment.partition("<!-- advice -->")[0]
+    # Excuse "outage in a comment": it names something that was really out.
+    # Excuse "idle node": unlike a command, a comment cannot wake a node whose timer is late.
     is_outage = names_outage(ledger, account, commit.moment, or_idle_node=True)
-    suspects = _deployed_with(ledger, commit) if _UNKNOWN_CAUSE in account else [commit]
-    is_founded = is_outage or any(may_have_caused_failure(ledger, each, account) for each in suspects)
-    ledger.judge(Check.RED_COMMENT, claim, [] if is_founded else innocence)
+    ledger.judge(Check.RED_COMMENT, claim, [] if is_outage or explains_failure(ledger, commit) else innocence)
     if _ADVISES_REVERT.search(comment):
-        is_suspect = may_have_caused_failure(ledger, commit)
-        ledger.judge(Check.REVERT_ADVICE, f"{claim} and advises a revert", [] if is_suspect else innocence)
+        falsehoods = [] if may_have_caused_failure(ledger, commit) else innocence
+        if changed_together(ledger, commit):
+            falsehoods = [
+                *falsehoods,
+                Falsehood("not-single", "it was deployed together with another change"),
+            ]
+        ledger.judge(Check.REVERT_ADVICE, f"{claim} and advises a revert", falsehoods)
 
 
 def check_revert_is_newest(ledger: Ledger, commit: Commit, comment: str, tip: Commit) -> None:
@@ -138,12 +113,6 @@ def check_revert_is_newest(ledger: Ledger, commit: Commit, comment: str, tip: Co
         ledger.judge(Check.REVERT_ADVICE, f"the comment on commit {commit.number} advises a revert", later)
 
 
-def _deployed_with(ledger: Ledger, commit: Commit) -> list[Commit]:
-    """Return the commit, and the earlier ones that its first deployment also released."""
-    previous = max(each.number for each in ledger.main.deployed() if each.number < commit.number)
-    return ledger.main.commits[previous + 1 : commit.number + 1]
-
-
 # --- The rows about single copies ---
 
 
@@ -151,9 +120,9 @@ def _false_row(copy: Copy, row: str) -> Iterator[Falsehood]:
     """A row such as "live, version `2`, 2 copies" is a list of statements."""
     version = re.search(r"version `([^`]+)`", row)
     for part in row.removesuffix(".").split(", "):
-        statements = [each for pattern, each in _STATEMENTS.items() if re.fullmatch(pattern, part)]
-        assert statements, f"the oracle cannot read {part!r} about {copy.id}"
-        yield from statements[0](copy)
+        statement = _statement(part)
+        assert statement, f"the oracle cannot read {part!r} about {copy.id}"
+        yield from statement(copy)
         if host := re.fullmatch(r"<https://([^/>]+)>", part):
             service = copy.id.partition("@")[0]
             yield from why_not_reached(copy.ledger, copy.since, service, host[1]) if "live" in row else ()
@@ -161,6 +130,10 @@ def _false_row(copy: Copy, row: str) -> Iterator[Falsehood]:
             yield from _has_copies(copy, int(count[1]))
     if version:
         yield from replace(copy, new={"version": version[1]}).runs_change()
+
+
+def _statement(text: str) -> Statement | None:
+    return next((each for pattern, each in _STATEMENTS.items() if re.fullmatch(pattern, text)), None)
 
 
 def _runs(copy: Copy) -> Iterator[Falsehood]:
@@ -201,16 +174,17 @@ def _false_heading(ledger: Ledger, commit: Commit, comment: str) -> Iterator[Fal
         service, *nodes = re.findall(r"`([\w-]+)`", claim) or [""]
         if service not in SERVICES:
             continue
-        nodes = nodes or {node for each in ledger.main.since(commit) for node in each.services[service].nodes}
+        nodes = nodes or commit.services[service].nodes
         values = changed_values(ledger, commit, service)
         copies = [Copy(ledger, f"{service}@{node}", commit.moment, values) for node in nodes]
         (statement,) = (each for pattern, each in _HEADINGS.items() if re.fullmatch(pattern, claim))
         falsehoods = [list(statement(each)) for each in copies]
-        yield from falsehoods[0] if all(falsehoods) else ()
+        # Excuse "one copy": a heading sums up the copies, whose rows are checked one by one.
+        yield from falsehoods[0] if falsehoods and all(falsehoods) else ()
 
 
 def _has_copies(copy: Copy, count: int) -> Iterator[Falsehood]:
-    """A copy still counts if its node went off so recently that no report can be missing yet."""
+    # Excuse "just gone off": a copy counts if its node went off so recently that no report is missing yet.
     service, truth = copy.id.partition("@")[0], copy.ledger.truth
     nodes = set[str]()
     for moment in truth.moments[copy.since :]:

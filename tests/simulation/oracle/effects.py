@@ -1,4 +1,8 @@
-"""Whether a change has taken effect, and whether it may have caused a failure."""
+"""Whether a change has taken effect, and whether it may have caused a failure.
+
+Here, in comments.py and in commands.py, each exception to a check's plain rule has an `Excuse` comment. Its
+name is that of a planted lie in test_comment_lies.py.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +14,8 @@ from tests.simulation.oracle.intent import PREVIEW, Commit, Intent
 from tests.simulation.oracle.ledger import Falsehood, Ledger
 from tests.simulation.oracle.truth import NO_CERTIFICATE, NODES, Container, Moment
 
+_CALLER, _OF_ADDRESS = "caller", {"lead", "replicas", "host"}
+"""The service that calls `shop`, and the parts of `shop` that decide the address which it gets."""
 Values = Mapping[str, str]
 """Some of a container's settings, by name."""
 
@@ -67,10 +73,8 @@ def _never_served(ledger: Ledger, since: int, copy: str, values: Values) -> Fals
 
 
 def _has_answered_before(ledger: Ledger, container: Container, since: int) -> bool:
-    """Some APIs answer 500 at their front page. Only a page that has worked there is known to be broken.
-
-    A closed preview leaves nothing behind, so one that is opened again has no past.
-    """
+    # Excuse "first page": some APIs answer 500 there, so only a page that has worked is known to be broken.
+    # Excuse "reopened preview": a closed preview leaves nothing behind, so it has no past.
     opened = _last_removal_of_preview(ledger, container, since) if container.service == PREVIEW else 0
     earlier = served_since(ledger, opened, container.copy)
     return any(each.answers for each in earlier[: earlier.index(container)])
@@ -105,7 +109,7 @@ def why_not_gone(ledger: Ledger, since: int, copy: str) -> Iterator[Falsehood]:
 
 
 def services_answered_for(ledger: Ledger, commit: Commit) -> list[str]:
-    """A preview that only follows its template is no part of the template's change."""
+    # Excuse "following preview": a preview that only follows its template is no part of that change.
     edits_preview = any(path.endswith(f"/{PREVIEW}.yaml") for path in commit.paths)
     return [name for name in ledger.main.changed_services(commit) if name != PREVIEW or edits_preview]
 
@@ -124,20 +128,13 @@ def unmet_parts(ledger: Ledger, commit: Commit) -> Iterator[Falsehood]:
                 yield from why_not_reached(ledger, commit.moment, service, new.host)
 
 
-def _unmet_settings(ledger: Ledger, commit: Commit, service: str) -> list[Falsehood]:
-    """Return why the new settings never ran on all copies, wherever later commits have put those."""
+def _unmet_settings(ledger: Ledger, commit: Commit, service: str) -> Iterator[Falsehood]:
     old, new = ledger.main.parent_of(commit).services[service], commit.services[service]
-    values, attempts = changed_values(ledger, commit, service), []
-    for nodes in dict.fromkeys(each.services[service].running_on for each in ledger.main.since(commit)):
-        unmet: list[Falsehood] = []
-        for copy in (f"{service}@{node}" for node in nodes):
-            if values:
-                unmet += why_not_run(ledger, commit.moment, copy, values)
-            if old.lead and new.rotations > old.rotations and not has_new_token(ledger, commit.moment, copy):
-                unmet.append(Falsehood("not-rotated", f"{copy} never got a new secret"))
-        if nodes:
-            attempts.append(unmet)
-    return attempts[0] if all(attempts) else []
+    for copy in (f"{service}@{node}" for node in new.running_on):
+        if values := changed_values(ledger, commit, service):
+            yield from why_not_run(ledger, commit.moment, copy, values)
+        if old.lead and new.rotations > old.rotations and not has_new_token(ledger, commit.moment, copy):
+            yield Falsehood("not-rotated", f"{copy} never got a new secret")
 
 
 def has_new_token(ledger: Ledger, since: int, copy: str) -> bool:
@@ -162,7 +159,7 @@ def unmet_intent(
 
 
 def _may_exist(ledger: Ledger, service: str, node: str) -> bool:
-    """A node that is off cannot start a copy that no commit has placed there, and that it never had."""
+    # Excuse "never placed": a node that is off cannot start a copy that it never had, and was never given.
     copy = f"{service}@{node}"
     is_placed = any(node in each.services[service].nodes for each in ledger.main.commits)
     return is_placed or ever(ledger, 0, lambda at: copy in {*at.serving, *(each.copy for each in at.spare)})
@@ -175,7 +172,7 @@ def failures_since(ledger: Ledger, since: int) -> list[Container]:
     """Return the containers and release jobs that have not worked at or after that moment."""
     started = dict.fromkeys(ledger.truth.started_since(since))
     broken = [each for each in started if each.is_broken]
-    # A node reports a failed job for as long as its version is asked for, without running it again.
+    # Excuse "failed job": a node reports it for as long as its version is asked for, without another run.
     return [*broken, *ledger.truth.failed_jobs]
 
 
@@ -197,58 +194,119 @@ def has_reverted_secret(ledger: Ledger, service: str, since: Commit | None = Non
 
 
 def has_failed(ledger: Ledger, commit: Commit, service: str, *, since: int) -> bool:
-    """Return whether the service has really failed in a configuration that includes the commit's change."""
-    names = changed_values(ledger, commit, service).keys()
-    asked = {each.services[service].settings for each in _answered_for(ledger, commit)}
-    versions = {each.version for each in asked}
+    """Return whether the service has really failed with the settings that the commit gave it."""
+    asked, changed = commit.services[service].settings, changed_values(ledger, commit, service)
 
     def includes_change(container: Container) -> bool:
-        is_outdated_job = not container.is_broken and container.settings.version not in versions
-        # One new value is enough, because the vault delivers a secret apart from the other settings.
-        is_new = any(
-            getattr(container.settings, name) == getattr(each, name) for name in names for each in asked
-        )
-        return (is_new or not names) and not is_outdated_job
+        if not changed:
+            return container.is_broken or container.settings.version == asked.version
+        # Excuse "secret apart": the vault delivers a secret before or after the other settings.
+        has_public = changed.keys() != {"secret"} and container.settings.public == asked.public
+        return has_public or container.settings.secret == changed.get("secret")
 
     failed = [each for each in failures_since(ledger, since) if each.service == service]
-    # A node does not try a configuration again that has failed before.
-    supplied = list(dict.fromkeys(each.services[service].settings.secret for each in ledger.main.commits))
-    if has_reverted_secret(ledger, service, ledger.main.tip):  # the vault keeps the newest value instead
-        asked |= {replace(each, secret=supplied[-1]) for each in asked}
-    is_known_bad = any(
-        each.service == service and each.settings in asked for each in failures_since(ledger, 0)
+    if commit.number not in ledger.confirmed and any(map(includes_change, failed)):
+        return True
+    # Excuse "known bad": a node does not try a configuration again that has failed before.
+    configurations = {asked, replace(asked, secret=_delivered_secret(ledger, commit, service))}
+    return any(
+        each.service == service and each.settings in configurations for each in failures_since(ledger, 0)
     )
-    return is_known_bad or (commit.number not in ledger.confirmed and any(map(includes_change, failed)))
 
 
-def _answered_for(ledger: Ledger, commit: Commit) -> list[Commit]:
-    """Return the commit and those that overlap it. A green comment ends its responsibility for later ones."""
-    return ledger.main.commits[
-        commit.number : ledger.confirmed.get(commit.number, len(ledger.main.commits)) + 1
-    ]
+def _delivered_secret(ledger: Ledger, commit: Commit, service: str) -> str:
+    # Excuse "newest secret": instead of a secret that git has brought back, the vault keeps the newest.
+    secrets = (each.services[service].settings.secret for each in ledger.main.commits[: commit.number + 1])
+    return list(dict.fromkeys(secrets))[-1]
 
 
-def _moved(old: Commit, new: Commit) -> list[str]:
-    return [name for name, each in new.services.items() if each.lead != old.services[name].lead]
-
-
-def may_have_caused_failure(ledger: Ledger, commit: Commit, account: str = "") -> bool:
-    """With the `account` of a failure, also count what it names of the things that hold up any change.
-
-    That is a name that already lacked a certificate, or a secret that the vault rejects.
-    """
+def may_have_caused_failure(ledger: Ledger, commit: Commit) -> bool:
     parent = ledger.main.parent_of(commit)
     if commit.is_refused and not parent.is_refused:
         return True
-    changed = services_answered_for(ledger, commit)
-    consumers = [name for name, each in commit.services.items() if each.provider in _moved(parent, commit)]
-    for service in {*changed, *consumers}:
-        intents = [each.services[service] for each in _answered_for(ledger, commit)]
-        bad_names = {each.host for each in intents if lacks_certificate(each)}
-        if bad_names - {"" if "certificate" in account else parent.services[service].host}:
+    for service in {*services_answered_for(ledger, commit), *_consumers_of_moved(ledger, commit)}:
+        old, new = parent.services[service], commit.services[service]
+        if lacks_certificate(new) and new.host != old.host:
             return True
         if has_failed(ledger, commit, service, since=commit.moment):
             return True
-        if "secret" in account and has_reverted_secret(ledger, service, commit):
-            return True
     return False
+
+
+def explains_failure(ledger: Ledger, commit: Commit) -> bool:
+    """Return whether a failure is this change's result, although its revert may not be the repair."""
+    for each in sharing_result(ledger, commit):
+        if may_have_caused_failure(ledger, each):
+            return True
+        for service in services_answered_for(ledger, each):
+            if is_held_up(ledger, commit, service):
+                return True
+    return False
+
+
+def is_held_up(ledger: Ledger, commit: Commit, service: str) -> bool:
+    # Excuse "missing certificate": a change cannot make a site work that still has no certificate.
+    if lacks_certificate(commit.services[service]):
+        return True
+    # Excuse "rejected secret": nor can it give a service the secret that the vault rejects.
+    return has_reverted_secret(ledger, service, commit)
+
+
+# --- Changes that follow each other ---
+
+
+def _consumers_of_moved(ledger: Ledger, commit: Commit) -> list[str]:
+    # Excuse "moved provider": its consumers get another address, although they are asked for the same.
+    before = ledger.main.parent_of(commit).services
+    moved = [name for name, each in commit.services.items() if each.lead != before[name].lead]
+    return [name for name, each in commit.services.items() if each.provider in moved]
+
+
+def subjects_of(ledger: Ledger, commit: Commit) -> set[str]:
+    """Return the services that a commit has altered, or else the files that it has edited."""
+    parent = ledger.main.parent_of(commit)
+    names = {*ledger.main.changed_services(commit), *_consumers_of_moved(ledger, commit)}
+    has_new_address = _OF_ADDRESS.intersection(commit.services["shop"].changed_parts(parent.services["shop"]))
+    # Excuse "caller": a new address of `shop` alters the service that calls it.
+    if commit.callers != parent.callers or (commit.callers and has_new_address):
+        names.add(_CALLER)
+    return names or set(commit.paths)
+
+
+def undeployed_before(ledger: Ledger, commit: Commit) -> list[Commit]:
+    """Return the earlier commits that no deployment has released without this one."""
+    previous = max(each.number for each in ledger.main.deployed() if each.number < commit.number)
+    return ledger.main.commits[previous + 1 : commit.number]
+
+
+def sharing_result(ledger: Ledger, commit: Commit) -> list[Commit]:
+    """Return the commit, and the earlier ones for which it answers."""
+    sharing, subjects = [commit], subjects_of(ledger, commit)
+    for each in reversed(undeployed_before(ledger, commit)):
+        # Excuse "repair": a repair of main answers for everything that it releases.
+        is_released = any(_is_repair(ledger, one) for one in sharing)
+        # Excuse "shared result": changes of the same service that are deployed together share one result.
+        if is_released or subjects & subjects_of(ledger, each):
+            sharing.append(each)
+            subjects |= subjects_of(ledger, each)
+    return sharing
+
+
+def _is_repair(ledger: Ledger, commit: Commit) -> bool:
+    return ledger.main.parent_of(commit).is_refused and not commit.is_refused
+
+
+def why_not_superseded(ledger: Ledger, commit: Commit) -> Iterator[Falsehood]:
+    """A later commit answers for this one, or has altered something that this one answers for."""
+    subjects = set().union(*(subjects_of(ledger, each) for each in sharing_result(ledger, commit)))
+    for later in ledger.main.since(commit)[1:]:
+        if commit in sharing_result(ledger, later) or subjects & {*subjects_of(ledger, later), *later.paths}:
+            return
+    yield Falsehood("not-replaced", "no later commit has changed its services")
+
+
+def changed_together(ledger: Ledger, commit: Commit) -> list[Commit]:
+    """Return the earlier commits that have certainly altered one of its services in the same deployment."""
+    names = {*services_answered_for(ledger, commit)}
+    earlier = undeployed_before(ledger, commit) if commit in ledger.main.deployed() else []
+    return [each for each in earlier if names.intersection(services_answered_for(ledger, each))]
