@@ -121,13 +121,32 @@ def test_status_offers_the_retry_of_a_release_job_as_a_whole_command():
     assert line.split()[:4] == ["try:", "gitmesh", "pull", "--retry"]
 
 
-@pytest.mark.parametrize("text", [*HOSTILE, "[a](b) *c* _d_ www.e.org GH-1 !2 :x: (`) ((( \\`@all` ~f"])
+@pytest.mark.parametrize(
+    "text", [*HOSTILE, "[a](b) *c* _d_ www.e.org GH-1 !2 :x: (`) ((( \\`@all` ~f", "- a", "a !(b) ``c`d"]
+)
 def test_a_message_has_only_plain_words_outside_code(text):
     _, inline, _ = MarkdownIt().parse(prose(text))
     assert {each.type for each in inline.children} <= {"text", "code_inline"}
     outside = "".join(each.content for each in inline.children if each.type == "text")
-    assert all(each.isalpha() or each in " (),.:;" for each in outside)
+    assert all(each.isalpha() or each in " (),.:;!" for each in outside)
     assert "".join(each.content for each in inline.children) == text.replace("\r", "\\r")
+
+
+@pytest.mark.parametrize(
+    ("text", "quoted"),
+    [
+        ('it said "no" - twice! Why? (it\'s off) ... done', []),
+        (
+            "run `gitmesh pull --retry`, or (`gitmesh hand @all`).",
+            ["gitmesh pull --retry", "gitmesh hand @all"],
+        ),
+        ('cannot open "/etc/app.ini": denied', ["/etc/app.ini"]),
+    ],
+)
+def test_a_message_keeps_its_punctuation_and_its_quoted_commands(text, quoted):
+    _, inline, _ = MarkdownIt().parse(prose(text))
+    assert [each.content for each in inline.children if each.type == "code_inline"] == quoted
+    assert "".join(each.content for each in inline.children) == text.replace("`", "")
 
 
 @pytest.mark.parametrize("reason", [Reason.RELEASE_FAILED, Reason.SITE_FAILING])
@@ -181,7 +200,7 @@ def test_one_comment_is_edited_and_replaced_only_if_deleted(posting):
     post(result_in(on_athens(shop="starting")))
     post(result_in(on_athens(failed(SHOP, Reason.UNHEALTHY), shop="failed")))
     (comments,) = (each for path, each in mock.objects.items() if path.endswith(("/comments", "/notes")))
-    assert len(comments) == 1 and "git revert c" in comments[0]["body"]
+    assert len(comments) == 1 and "git revert b..c" in comments[0]["body"]
     comments.clear()
     post(rejected())
     assert len(comments) == 1
@@ -195,7 +214,7 @@ def test_a_token_that_cannot_read_its_user_comments_but_edits_no_other_comment(p
     comments = mock.objects["/repos/acme/mesh/issues/1/comments"] = [dict(forged)]
     post(result_in(on_athens(shop="starting")))
     post(rejected())
-    assert len(comments) == 2 and comments[0] == forged and "git revert c" in comments[1]["body"]
+    assert len(comments) == 2 and comments[0] == forged and "git revert b..c" in comments[1]["body"]
 
 
 @pytest.mark.parametrize("kind", ["github"])

@@ -13,6 +13,10 @@ from gitmesh.text.safe import safe
 MAX_COMMENT_CHARS = 60_000
 """The limit for refusals or a plan. GitHub rejects comments over 65,536 characters."""
 _PLAIN_WORD = re.compile(r"[A-Za-z]+(?:['-][A-Za-z]+)*|v?[0-9]{1,6}")
+_OPENING, _CLOSING = "(\"'", "\"'),.:;!?"
+_PIECE = re.compile(rf"[{_OPENING}]*`[^`\s][^`]*`[{_CLOSING}]*(?!\S)|\S+")
+"""A word, or a phrase that the message itself quotes as code."""
+_PUNCTUATION = re.compile(r"[-–—…(),.:;!?]+")
 
 
 def render(refusals: Iterable[Refusal], files: Mapping[str, bytes]) -> str:
@@ -48,16 +52,23 @@ def prose(text: str) -> str:
 
     Backslashes would not do, because forges find mentions and references after they have removed them.
     """
-    return " ".join(map(_inert_word, safe(text).split()))
+    pieces = _PIECE.findall(safe(text))
+    # At the start of a line, even punctuation may be markup.
+    return " ".join(
+        each if index and _PUNCTUATION.fullmatch(each) else _inert_piece(each)
+        for index, each in enumerate(pieces)
+    )
 
 
-def _inert_word(word: str) -> str:
-    opening = "(" if word.startswith("(") else ""
-    core = word.removeprefix(opening).rstrip("),.:;")
+def _inert_piece(piece: str) -> str:
+    core = piece.lstrip(_OPENING).rstrip(_CLOSING)
     if not core:
-        return code(word)
-    closing = word.removeprefix(opening + core)
-    return word if _PLAIN_WORD.fullmatch(core) else f"{opening}{code(core)}{closing}"
+        return code(piece)
+    if _PLAIN_WORD.fullmatch(core):
+        return piece
+    opening, _, closing = piece.partition(core)
+    quoted = re.fullmatch("`([^`]+)`", core)
+    return f"{opening}{code(quoted[1] if quoted else core)}{closing}"
 
 
 def fence_for(text: str) -> str:

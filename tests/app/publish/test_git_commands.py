@@ -216,8 +216,7 @@ MOVES_HISTORY = {
     "git reset --keep origin/main": Advice("", COMMIT, AFTER_GUARDS, "app/publish/base.py"),
     "git revert --no-edit {}~..{}": Advice("HEAD HEAD", COMMIT, files="app/forge_setup/mesh_files.py"),
     "git revert COMMIT": Advice("HEAD", COMMIT, files="hooks/pre-receive"),
-    "git revert {}..{}": Advice("HEAD~ HEAD", COMMIT, files="app/ci/ledger.py"),
-    "git revert {}{}~..{}": Advice("+ HEAD HEAD", COMMIT, files="app/ci/ledger.py"),
+    "git revert {}{}..{}": Advice("+ HEAD~ HEAD", COMMIT, files="app/ci/ledger.py"),
     "git switch main": Advice(states=WITH_MAIN, files=ADVISER),
 }
 NOT_RUN = {
