@@ -36,6 +36,7 @@ IMAGE_LISTS = ("/opt/mesh/deployed", "/opt/mesh/backed-up")
 """The files in which the bundled registry's clean-up receives the images of all other services."""
 _HOST_ASKS = ("name", "aliases", "redirects")
 _SECRET_HOLE = re.compile(rb'"secret":"([a-z0-9@.-]+)"')
+_WORD, _ESCAPE = re.compile(r"[^\W_]+"), re.compile(r"\\.")
 _DIGEST_LENGTH = 16
 _MALFORMED = (msgspec.DecodeError, ValueError, RecursionError, AttributeError, KeyError, TypeError)
 
@@ -61,12 +62,21 @@ class ConsumerFiles(Struct, frozen=True):
 
     files: Mapping[str, str] = field(default_factory=dict)
     consumers: Mapping[str, str] = field(default_factory=dict)
+    folder_words: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    """The words in the paths and contents of each folder's files."""
+    consumer_words: frozenset[str] = frozenset()
 
     def __or__(self, other: ConsumerFiles) -> ConsumerFiles:
-        return ConsumerFiles({**self.files, **other.files}, {**self.consumers, **other.consumers})
+        both = {name: each | self.folder_words.get(name, set()) for name, each in other.folder_words.items()}
+        return ConsumerFiles(
+            files={**self.files, **other.files},
+            consumers={**self.consumers, **other.consumers},
+            folder_words={**self.folder_words, **both},
+            consumer_words=self.consumer_words | other.consumer_words,
+        )
 
     def has_other_template(self, old: ConsumerFiles) -> bool:
-        """Return whether a file differs although its consumer has not changed."""
+        """Return whether a file differs in a way that the consumers' changes do not explain."""
         changed = _differing_keys(old.consumers, self.consumers)
         identities = sorted({*old.consumers, *self.consumers}, key=lambda each: (-len(each), each))
         for path in _differing_keys(old.files, self.files):
@@ -74,7 +84,10 @@ class ConsumerFiles(Struct, frozen=True):
             owner = next((each for each in identities if dns_label(each) in name), None)
             if not changed or (owner and owner not in changed):
                 return True
-        return False
+        # If every consumer has changed too, only a word that none of them supplies reveals the edit.
+        supplied = old.consumer_words | self.consumer_words
+        folders = old.folder_words.keys() & self.folder_words.keys()
+        return any((old.folder_words[each] ^ self.folder_words[each]) - supplied for each in folders)
 
 
 class CopyRevision(Struct, frozen=True):
@@ -268,7 +281,7 @@ def read_consumer_files(spec: Json) -> ConsumerFiles:
     jobs = {f"{name}.job": each["spec"] for name, each in spec.get("jobs", {}).items()}
     is_part = "as" not in spec  # it has only such files, and does not repeat their folders
     files = {
-        f"{name}:{path}": _digest(file)
+        f"{name}:{path}": file
         for name, unit in (spec.get("containers", {}) | jobs).items()
         for path, file in unit.get("files", {}).items()
         if is_part or path.rpartition("/")[0] in unit.get("folders", ())
@@ -277,7 +290,15 @@ def read_consumer_files(spec: Json) -> ConsumerFiles:
     for provision in spec.get("provides", {}).values():
         for each in provision.get("consumers", ()):
             requests.setdefault(str(each["as"]), []).append(each)
-    return ConsumerFiles(files, {identity: _digest(each) for identity, each in requests.items()})
+    folders: dict[str, dict[str, Json]] = {}
+    for path, file in files.items():
+        folders.setdefault(path.rpartition("/")[0], {})[path] = file
+    return ConsumerFiles(
+        files={path: _digest(each) for path, each in files.items()},
+        consumers={identity: _digest(each) for identity, each in requests.items()},
+        folder_words={name: _words(each) for name, each in folders.items()},
+        consumer_words=_words(requests),
+    )
 
 
 @lru_cache(maxsize=4096)
@@ -326,6 +347,10 @@ def _differing_keys(old: Mapping[str, str], new: Mapping[str, str]) -> set[str]:
 
 def _without(value: Json, keys: Container[str]) -> dict[str, Json]:
     return {key: each for key, each in value.items() if key not in keys}
+
+
+def _words(value: Json) -> frozenset[str]:
+    return frozenset(_WORD.findall(_ESCAPE.sub(" ", msgspec.json.encode(value).decode())))
 
 
 def _digest(value: Json) -> str:

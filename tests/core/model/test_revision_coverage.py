@@ -12,6 +12,7 @@ from tests.core.plan.key_edits import EDITS, patches_of
 SERVER, PATH = "server@sparta", "/etc/users/${consumer:as}"
 TEMPLATE = {"each": "store", "text": "user ${consumer:as} ${consumer:size}"}
 SECOND_CONSUMER = {"assignments/thebes/app2.yaml": {"module": "app"}}
+CHANGED_CONSUMER = {APP: {"requires": {"database": {"size": 2}}}}
 
 
 def altered(old, new):
@@ -45,7 +46,9 @@ def test_a_source_file_alters_the_revision(source):
     assert restarted(*sides) == altered(*sides).keys() == {"app@athens"}
 
 
-@pytest.mark.parametrize("beside", [{}, SECOND_CONSUMER], ids=["alone", "with-a-new-consumer"])
+@pytest.mark.parametrize(
+    "beside", [{}, SECOND_CONSUMER, CHANGED_CONSUMER], ids=["alone", "new-consumer", "changed-consumer"]
+)
 @pytest.mark.parametrize(
     "edit",
     [
@@ -65,7 +68,7 @@ def test_a_per_consumer_template_alters_its_provider(edit, beside):
 
 @pytest.mark.parametrize(
     "edit",
-    [SECOND_CONSUMER, {ASSIGNMENT: None}, {APP: {"requires": {"database": {"size": 2}}}}],
+    [SECOND_CONSUMER, {ASSIGNMENT: None}, CHANGED_CONSUMER],
     ids=["added", "removed", "changed"],
 )
 def test_a_consumer_does_not_alter_its_provider(edit):

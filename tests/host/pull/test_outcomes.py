@@ -142,7 +142,7 @@ def test_consumers_and_releases_add_no_outcomes_to_their_providers():
         container = ContainerSpec("image", files=files, folders=("/etc/consumers",))
         job = JobSpec("daily", "like", "main", container)
         names = [path.removeprefix("/etc/consumers/")] if path.startswith("/etc/consumers/") else []
-        consumers = tuple(ConsumerSpec(f"{each}@athens.store", each, "athens", "") for each in names)
+        consumers = tuple(ConsumerSpec(f"{each}@athens.store", each, "athens", text) for each in names)
         provides = {"store": ProvisionSpec(consumers=consumers)}
         return AssignmentSpec(
             "provider", containers={"main": container}, jobs={"clean": job}, provides=provides
