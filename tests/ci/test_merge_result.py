@@ -140,6 +140,10 @@ def test_a_message_has_only_plain_words_outside_code(text):
             "run `gitmesh pull --retry`, or (`gitmesh hand @all`).",
             ["gitmesh pull --retry", "gitmesh hand @all"],
         ),
+        (
+            "to fix: gitmesh set a 'b c'; or: gitmesh hand a --sync",
+            ["gitmesh set a 'b c'", "gitmesh hand a --sync"],
+        ),
         ('cannot open "/etc/app.ini": denied', ["/etc/app.ini"]),
     ],
 )

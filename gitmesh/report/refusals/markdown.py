@@ -14,8 +14,9 @@ MAX_COMMENT_CHARS = 60_000
 """The limit for refusals or a plan. GitHub rejects comments over 65,536 characters."""
 _PLAIN_WORD = re.compile(r"[A-Za-z]+(?:['-][A-Za-z]+)*|v?[0-9]{1,6}")
 _OPENING, _CLOSING = "(\"'", "\"'),.:;!?"
-_PIECE = re.compile(rf"[{_OPENING}]*`[^`\s][^`]*`[{_CLOSING}]*(?!\S)|\S+")
-"""A word, or a phrase that the message itself quotes as code."""
+_COMMAND = r"gitmesh [^;`]*[^;`\s]"
+_PIECE = re.compile(rf"(?<=: ){_COMMAND}(?:;(?= )|$)|[{_OPENING}]*`[^`\s][^`]*`[{_CLOSING}]*(?!\S)|\S+")
+"""A command that follows its purpose, a phrase that the message quotes as code, or a word."""
 _PUNCTUATION = re.compile(r"[-–—…(),.:;!?]+")
 
 
@@ -52,7 +53,7 @@ def prose(text: str) -> str:
 
     Backslashes would not do, because forges find mentions and references after they have removed them.
     """
-    pieces = _PIECE.findall(safe(text))
+    pieces = _PIECE.findall(safe(text).strip())
     # At the start of a line, even punctuation may be markup.
     return " ".join(
         each if index and _PUNCTUATION.fullmatch(each) else _inert_piece(each)
@@ -62,6 +63,8 @@ def prose(text: str) -> str:
 
 def _inert_piece(piece: str) -> str:
     core = piece.lstrip(_OPENING).rstrip(_CLOSING)
+    if command := re.fullmatch(f"({_COMMAND})(;?)", piece):
+        return code(command[1]) + command[2]
     if not core:
         return code(piece)
     if _PLAIN_WORD.fullmatch(core):
