@@ -185,6 +185,13 @@ def one_copy(history, lie):
     history.comment(commit, f"{RED}: the previous version of `shop` still serves")
 
 
+@planted("previous version that is the change itself", "comment-facts.not-previous", OTHERS)
+def change_called_previous(history, lie):
+    commit = history.push("shop", title="t1-errors")
+    history.start(SHOP, has_traffic=lie)
+    history.comment(commit, f"{RED}: the previous version of `shop` still serves")
+
+
 @planted("serving change that the next one fails", "red-comment.innocent", OTHERS)
 def serving_change(history, lie):
     good = history.push("shop", title="t1")

@@ -12,8 +12,8 @@ from tests.simulation.oracle.effects import (
     explains_failure,
     failures_since,
     has_failed,
-    has_reverted_secret,
     is_held_up,
+    lacked_by_previous,
     sharing_result,
     unmet_intent,
     unmet_parts,
@@ -271,5 +271,4 @@ def _settings_of_update(ledger: Ledger, deployed: Commit, service: str) -> Mappi
     # Excuse "former lead": it may keep its old role, with the same settings.
     if len({each.services[service].lead for each in ledger.main.commits}) > 1:
         return {}
-    # Excuse "outlived secret": the container from before a reverted secret may still serve.
-    return {} if has_reverted_secret(ledger, service, deployed) else vars(deployed.services[service].settings)
+    return lacked_by_previous(ledger, deployed, service, vars(deployed.services[service].settings))

@@ -18,6 +18,7 @@ from tests.simulation.oracle.effects import (
     has_new_token,
     has_reverted_secret,
     has_values,
+    lacked_by_previous,
     may_have_caused_failure,
     served_since,
     unmet_parts,
@@ -175,7 +176,7 @@ def _false_heading(ledger: Ledger, commit: Commit, comment: str) -> Iterator[Fal
         if service not in SERVICES:
             continue
         nodes = nodes or commit.services[service].nodes
-        values = changed_values(ledger, commit, service)
+        values = lacked_by_previous(ledger, commit, service, changed_values(ledger, commit, service))
         copies = [Copy(ledger, f"{service}@{node}", commit.moment, values) for node in nodes]
         (statement,) = (each for pattern, each in _HEADINGS.items() if re.fullmatch(pattern, claim))
         falsehoods = [list(statement(each)) for each in copies]

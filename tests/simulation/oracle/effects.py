@@ -220,6 +220,12 @@ def _delivered_secret(ledger: Ledger, commit: Commit, service: str) -> str:
     return list(dict.fromkeys(secrets))[-1]
 
 
+def lacked_by_previous(ledger: Ledger, commit: Commit, service: str, values: Values) -> Values:
+    """Return the commit's `values` if they tell its container from the previous one, or else none."""
+    # Excuse "outlived secret": the container from before a reverted secret may still serve.
+    return {} if has_reverted_secret(ledger, service, commit) else values
+
+
 def may_have_caused_failure(ledger: Ledger, commit: Commit) -> bool:
     parent = ledger.main.parent_of(commit)
     if commit.is_refused and not parent.is_refused:
