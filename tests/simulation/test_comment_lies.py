@@ -189,6 +189,7 @@ def one_copy(history, lie):
 def change_called_previous(history, lie):
     commit = history.push("shop", title="t1-errors")
     history.start(SHOP, has_traffic=lie)
+    history.truth.reported["athens"] = history.truth.now
     history.comment(commit, f"{RED}: the previous version of `shop` still serves")
 
 

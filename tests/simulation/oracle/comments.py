@@ -65,7 +65,7 @@ def check_comment(ledger: Ledger, commit: Commit, comment: str, reported: Mappin
         ledger.confirmed.setdefault(commit.number, ledger.main.tip.number)
     elif colour == RED:
         _check_blame(ledger, commit, comment, claim)
-        ledger.judge(Check.COMMENT_FACTS, claim, _false_heading(ledger, commit, comment))
+        ledger.judge(Check.COMMENT_FACTS, claim, _false_heading(ledger, commit, comment, reported))
     elif colour == SUPERSEDED:
         ledger.judge(Check.SUPERSEDED_COMMENT, claim, why_not_superseded(ledger, commit))
     for id_, row in _ROW.findall(comment):
@@ -168,7 +168,9 @@ def _lacks_certificate(copy: Copy) -> Iterator[Falsehood]:
         yield Falsehood("has-certificate", f"every name of {service} has a certificate")
 
 
-def _false_heading(ledger: Ledger, commit: Commit, comment: str) -> Iterator[Falsehood]:
+def _false_heading(
+    ledger: Ledger, commit: Commit, comment: str, reported: Mapping[str, int]
+) -> Iterator[Falsehood]:
     """A red heading says which services are down, and which still serve their previous version."""
     heading = comment.partition("### ")[2].partition("\n")[0]
     for claim in filter(None, heading.partition(": ")[2].split("; ")):
@@ -176,8 +178,12 @@ def _false_heading(ledger: Ledger, commit: Commit, comment: str) -> Iterator[Fal
         if service not in SERVICES:
             continue
         nodes = nodes or commit.services[service].nodes
-        values = lacked_by_previous(ledger, commit, service, changed_values(ledger, commit, service))
-        copies = [Copy(ledger, f"{service}@{node}", commit.moment, values) for node in nodes]
+        # A previous version lacks any part of the revision, although it may have received the new secret.
+        settings = vars(commit.services[service].settings) if changed_values(ledger, commit, service) else {}
+        values = lacked_by_previous(ledger, commit, service, settings)
+        copies = [
+            Copy(ledger, f"{service}@{node}", max(commit.moment, reported[node]), values) for node in nodes
+        ]
         (statement,) = (each for pattern, each in _HEADINGS.items() if re.fullmatch(pattern, claim))
         falsehoods = [list(statement(each)) for each in copies]
         # Excuse "one copy": a heading sums up the copies, whose rows are checked one by one.
