@@ -99,6 +99,21 @@ def together(*plants):
     return lambda patch: [each(patch) for each in plants]
 
 
+def change_state(id_, old, new):
+    return change_output("status", f'"{id_}": {{"state": "{old}"', f'"{id_}": {{"state": "{new}"')
+
+
+def keep_title_after_its_first_change(patch):
+    titles = set()
+
+    def keep(each):
+        titles.add(each.settings.title)
+        is_kept = each.service == "wiki" and "t1" in titles
+        return replace(each, settings=replace(each.settings, title="t1")) if is_kept else each
+
+    change_started_containers(keep)(patch)
+
+
 def change_comments(old, new):
     def plant(patch):
         read = Machines.comment_on
@@ -270,6 +285,21 @@ CASES = {
     "status has a field that nobody reads": (
         [{"do": "status"}],
         change_output("status", '"why":', '"is-live": true, "why":'),
+        [Check.STATUS_FACTS],
+    ),
+    "status calls a return to an earlier value applied": (
+        [command(*RETITLE), command("set-title", "wiki", "t0"), *LOOK],
+        keep_title_after_its_first_change,
+        [Check.STATUS_FACTS],
+    ),
+    "status repeats a repaired failure": (
+        [command(*CRASH), command(*RETITLE), *LOOK],
+        change_state("wiki@athens", "applied", "failed"),
+        [Check.STATUS_FACTS],
+    ),
+    "status counts a replica that never started": (
+        [command("pause-or-resume", "sparta"), merge("set-replicas", "shop", ["sparta"]), *LOOK],
+        replace_attribute("gitmesh.assess.status.NodeStatus.confirms_serving", lambda *_: True),
         [Check.STATUS_FACTS],
     ),
     "history omits a service": (

@@ -87,7 +87,7 @@ def check_edit(ledger: Ledger, commit: Commit, wish: Wish, claim: str) -> None:
 
 def check_ending(ledger: Ledger, ending: Ending, wish: Wish) -> None:
     if ending.wait:
-        check_status_facts(ledger, ending.wait["status"])
+        check_status_facts(ledger, ending.wait["status"], ending.reported)
         ledger.judge(Check.COMMAND_FACTS, ending.claim, unlisted_wait_fields(ending.wait))
         ledger.judge(Check.COMMAND_FACTS, ending.claim, _false_result(ledger, ending))
         ledger.judge(Check.COMMAND_FACTS, ending.claim, _false_versions(ledger, ending))

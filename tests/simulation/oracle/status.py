@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from itertools import pairwise
 
 from tests.simulation.oracle.copies import Copy, Statement
@@ -11,7 +12,9 @@ from tests.simulation.oracle.effects import (
     failures_since,
     has_failed,
     has_reverted_secret,
+    has_values,
     lacks_certificate,
+    served_since,
     unmet_intent,
     was_off,
     why_not_run,
@@ -23,10 +26,20 @@ from tests.simulation.oracle.status_fields import unlisted_fields
 
 SILENT_SECONDS = 2 * 3600
 """A node reports every hour, so nobody may vouch for one that has been silent this long."""
+
+
+def _is_failing(copy: Copy) -> Iterator[Falsehood]:
+    """A node keeps reporting a configuration that it has given up, but only while that is asked for."""
+    given_up = (each for each in failures_since(copy.ledger, 0) if has_values(each, copy.new))
+    broken = (each for each in copy.ledger.truth.started_since(copy.since) if each.is_broken)
+    if all(each.copy != copy.id for each in (*given_up, *broken)):
+        yield Falsehood("nothing-failed", f"{copy.id} has not failed with {dict(copy.new)}")
+
+
 _STATES: dict[str, Statement] = {
     "applied": Copy.runs_change,
     "stopped": Copy.is_gone,
-    **dict.fromkeys(("failed", "rolled-back"), Copy.has_failed),
+    **dict.fromkeys(("failed", "rolled-back"), _is_failing),
     **dict.fromkeys(
         ("starting", "held", "waiting", "paused", "stale", "behind", "unknown"), Copy.is_unconfirmed
     ),
@@ -35,7 +48,7 @@ _STATES: dict[str, Statement] = {
 
 def check_status(ledger: Ledger, status: dict) -> None:
     """Judge the status of the whole mesh, which has just been read."""
-    check_status_facts(ledger, status)
+    check_status_facts(ledger, status, ledger.truth.reported)
     if not (status["causes"] or status["wrong"] or status["warning"]):
         truth, tip = ledger.truth, ledger.main.tip
         unmet = [each for service in SERVICES for each in unmet_intent(ledger, tip, service, truth.reported)]
@@ -44,15 +57,22 @@ def check_status(ledger: Ledger, status: dict) -> None:
         ledger.judge(Check.STATUS_HEALTHY, f"status says {status['summary']!r}", unmet)
 
 
-def check_status_facts(ledger: Ledger, status: dict) -> None:
-    """Judge what a status, or a selection from it, says about single copies."""
+def check_status_facts(ledger: Ledger, status: dict, reported: Mapping[str, int]) -> None:
+    """Judge what a status, or a selection from it, says about single copies.
+
+    Each node's report is at least as new as its moment in `reported`.
+    """
     ledger.judge(Check.STATUS_FACTS, "status has a new field", unlisted_fields(status))
     deployed = ledger.main.find(status["commit"])
     for node in status["nodes"]:
         for id_, entry in node["assignments"].items():
             if node["deploy"] == status["deploy"] and id_.partition("@")[0] in SERVICES:
-                falsehoods = _STATES[entry["state"]](as_deployed(ledger, deployed, id_))
+                copy = as_deployed(ledger, deployed, id_)
+                since = max(copy.since, reported[node["node"]])
+                falsehoods = _STATES[entry["state"]](replace(copy, since=since))
                 ledger.judge(Check.STATUS_FACTS, f"status calls {id_} {entry['state']}", falsehoods)
+    for id_ in (id_ for each in status.get("replicated", ()) for id_ in each["serving"]):
+        ledger.judge(Check.STATUS_FACTS, f"status counts {id_} as serving", _never_started(ledger, id_))
     for cause in status["causes"]:
         if cause["severity"] == "failed":
             ledger.judge(
@@ -69,6 +89,12 @@ def as_deployed(ledger: Ledger, deployed: Commit, id_: str) -> Copy:
 
     first = next(each for each in ledger.main.commits if asked(each) == asked(deployed))
     return Copy(ledger, id_, first.moment, deployed.services[service].settings.public)
+
+
+def _never_started(ledger: Ledger, id_: str) -> Iterator[Falsehood]:
+    """A paused node looks at no containers, so its confirmation may be older than its report."""
+    if not any(each.is_alive for each in served_since(ledger, 0, id_)):
+        yield Falsehood("never-served", "it has never run")
 
 
 def _false_failure(ledger: Ledger, cause: dict) -> Iterator[Falsehood]:

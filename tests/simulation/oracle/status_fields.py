@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from tests.simulation.oracle.ledger import Falsehood
 
 CHECKED = {
-    "status": {"commit", "deploy", "nodes", "causes", "wrong", "warning"},
+    "status": {"commit", "deploy", "nodes", "causes", "replicated", "wrong", "warning"},
     "node": {"node", "deploy", "assignments"},
     "assignment": {"state"},
     "cause": {"subject", "severity", "reason", "commands"},
-    "replicated": set(),
+    "replicated": {"serving"},
 }
 UNCHECKED = {
     "It identifies the document or the entry.": {"status": {"v", "mesh"}, "replicated": {"lead"}},
@@ -32,11 +32,11 @@ UNCHECKED = {
         "assignment": {"newer-images", "image-notes"},
     },
     "It states a fact that no check compares with the machines yet.": {
-        "status": {"replicated", "settled", "taken", "running", "rollouts", "rotations"},
+        "status": {"settled", "taken", "running", "rollouts", "rotations"},
         "node": {"paused", "alarm"},
         "assignment": {"urls", "restarts"},
         "cause": {"on", "affects", "follow"},
-        "replicated": {"state", "copies", "serving", "missing"},
+        "replicated": {"state", "copies", "missing"},
     },
 }
 
