@@ -21,7 +21,7 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.converted_files import convert_files
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Json, Mesh
-from gitmesh.core.model.revision import Revision, altered_revisions
+from gitmesh.core.model.revision import altered_revisions
 from gitmesh.core.plan.shared_files import changed_modules
 from gitmesh.core.resolve.grants import HOST_JOB, lacking_host_job_grant
 from gitmesh.repo.load.catalogues import FILE as PINS
@@ -186,24 +186,13 @@ def keeps_module_edits(restored: Checkout, earlier: Checkout, service: Assignmen
 
 
 def service_differs(one: Checkout, other: Checkout, id_: str) -> bool:
-    """Return whether the service's revision differs, or its part of a consumer's, or the meshes' refusals."""
+    """Return whether the service's revision differs, or the meshes' refusals."""
     if one is other:
         return False
     if one.revisions is None or other.revisions is None:
         old_refusals, new_refusals = one.resolve()[1], other.resolve()[1]
         return not old_refusals or old_refusals != new_refusals
-    altered = altered_revisions(one.revisions, other.revisions)
-    consumers = altered.keys() & one.revisions.keys() & other.revisions.keys()
-    return id_ in altered or any(
-        _is_served_otherwise(one.revisions[each], other.revisions[each], id_) for each in consumers
-    )
-
-
-def _is_served_otherwise(old: Revision, new: Revision, provider: str) -> bool:
-    """Return whether the provider answers one of a consumer's unchanged requests with other values."""
-    unchanged = (to for to in old.providers.keys() & new.providers if old.requests[to] == new.requests[to])
-    pairs = ((old.providers[to], new.providers[to]) for to in unchanged)
-    return any(was[0] == now[0] == provider and was != now for was, now in pairs)
+    return id_ in altered_revisions(one.revisions, other.revisions)
 
 
 def _edited(checkout: Checkout, changes: Changes) -> Checkout:

@@ -51,6 +51,8 @@ class RevisionPart(StrEnum):
     REQUESTS = "requests"
     PROVIDERS = "providers"
     """Only the provider's side of a request: which assignment it is, and the values that it serves."""
+    SERVED = "served"
+    """The values with which it answers a request that has not changed."""
     TRANSFERS = "transfers"
 
 
@@ -122,6 +124,8 @@ class Revision(Struct):
     requests: dict[str, str] = field(default_factory=dict)
     providers: dict[str, tuple[str, str]] = field(default_factory=dict)
     """The provider's ID, and a digest of what it serves."""
+    served: dict[tuple[str, str], str] = field(default_factory=dict)
+    """A digest of what it serves, by its consumer's requirement and the digest of that request."""
     transfers: set[str] = field(default_factory=set)
     consumer_files: ConsumerFiles = field(default_factory=ConsumerFiles)
     """These are in no copy's digest, because a new consumer is no change of its provider."""
@@ -140,6 +144,7 @@ class Revision(Struct):
             RevisionPart.HOSTS: self.hosts != old.hosts,
             RevisionPart.REQUESTS: self.requests != old.requests,
             RevisionPart.PROVIDERS: self.providers != old.providers,
+            RevisionPart.SERVED: any(old.served.get(key, each) != each for key, each in self.served.items()),
             RevisionPart.TRANSFERS: bool(self.transfers - old.transfers),
         }
         return frozenset(part for part in RevisionPart if is_altered[part])
@@ -246,6 +251,7 @@ def _add_requests(revisions: dict[str, Revision], provider: str, spec: bytes) ->
     for to, request, served, hosts in _read_consumers(spec):
         revision = revisions.setdefault(assignment_of(to), Revision())
         revision.requests[to], revision.providers[to] = request, (provider, served)
+        revisions.setdefault(provider, Revision()).served[to, request] = served
         if hosts:
             revision.hosts[to] = hosts
 

@@ -66,6 +66,13 @@ def test_a_per_consumer_template_alters_its_provider(edit, beside):
     assert altered(*sides)[SERVER] == {RevisionPart.CONFIG}
 
 
+@pytest.mark.parametrize("beside", [{}, SECOND_CONSUMER], ids=["alone", "with-a-new-consumer"])
+def test_a_served_value_alters_its_provider_and_its_consumer(beside):
+    edit = {"modules/server/module.yaml": {"provides": {"store": {"serves": {"host": "other"}}}}}
+    found = altered(*resolve_sides({}, edit, beside))
+    assert found[SERVER] == {RevisionPart.SERVED} and RevisionPart.PROVIDERS in found["app@athens"]
+
+
 @pytest.mark.parametrize(
     "edit",
     [SECOND_CONSUMER, {ASSIGNMENT: None}, CHANGED_CONSUMER],
