@@ -348,6 +348,7 @@ class MeshStatus(Struct, frozen=True):
             and not node.note
             and not node.alarm
             and set(node.assignments.values()) <= {APPLIED}
+            and all(each.reason is not Reason.SITE_FAILING for each in node.conditions)
             for node in self.nodes
             if node.note not in (REVOKED, RETIRED) or node.assignments
         )

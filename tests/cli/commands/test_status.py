@@ -379,6 +379,8 @@ def test_text_shows_every_state() -> None:
     )
     assert not mesh.settled
     assert MeshStatus("hellas", 4, "0" * 40, [NodeStatus("athens", 4, 1)]).settled
+    failing = NodeStatus("athens", 4, 1, conditions=[Condition("app@athens", Reason.SITE_FAILING, "")])
+    assert not MeshStatus("hellas", 4, "0" * 40, [failing]).settled
     gone = NodeStatus("sparta", note="revoked")
     assert MeshStatus("hellas", 4, "0" * 40, [gone]).settled, "nobody waits for it"
 
