@@ -62,7 +62,8 @@ def edit_files(scene: Scene, person: str, request: Request) -> Ending | None:
     """Make the request's edits in a clone, without publishing them. Return how its command has ended."""
     for path, edit in request.edits.items():
         file = scene.machines.clone_of(person) / path
-        file.write_text(edit(file.read_text()))
+        file.parent.mkdir(exist_ok=True)
+        file.write_text(edit(file.read_text() if file.exists() else ""))
     if not request.words:
         return None
     scene.machines.state.registry.publish(request.published_tag)

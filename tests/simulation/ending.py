@@ -141,6 +141,7 @@ def _repairs(scene: Scene) -> Iterator[list]:
             "version": ["set-image", service, "2.0"],
             "secret": ["supply-secret", service, "licence-repaired"],
             "serves": ["edit-provider", service, "api-repaired"],
+            "template": ["edit-template", "template-repaired"],
         }
         yield from (edit for part, edit in fixes.items() if part in broken)
         if lacks_certificate(intent):

@@ -38,6 +38,7 @@ class Operation:
     arguments: tuple[str, ...]
     commands: tuple[str, ...]
     weight: float
+    """With 0, only the seeds that `_GUESTS` in schedule.py selects draw it."""
     is_edit: bool
     """Whether it changes files, and can therefore be part of a pull request."""
 
@@ -140,6 +141,20 @@ def rollback(main: Commit, service: str):
 def edit_provider(main: Commit, provider: str, api: str):
     edits = {f"modules/{provider}/module.yaml": _substitute(r"api: [\w-]+", f"api: {api}")}
     return Request(wish={provider: {"serves": api}}, edits=edits)
+
+
+@operation("template", weight=0)
+def edit_template(main: Commit, template: str):
+    """Add the provider and its consumer first."""
+    edits = {"modules/monitor/module.yaml": _substitute(r"text: [\w-]+", f"text: {template}")}
+    if main.services["monitor"].lead:
+        return Request(wish={"monitor": {"template": template}}, edits=edits)
+    edits |= _assignments({"sparta/monitor": "{}", "athens/watched": "{}"})
+    return Request(wish={"monitor": {"lead": "sparta", "template": template}}, edits=edits)
+
+
+def _assignments(texts: Mapping[str, str]) -> dict[str, Callable[[str], str]]:
+    return {f"assignments/{path}.yaml": lambda _, text=text: f"{text}\n" for path, text in texts.items()}
 
 
 @operation(runs=("pin",), weight=0.5)

@@ -46,6 +46,8 @@ _CASTS = (
     ["shop", "wiki"],
     ["shop", "wiki", "finder", "blog"],
 )
+_GUESTS = {5: ("edit-template", ["monitor"])}
+"""By a seed's tens digit, an operation that adds its own services, and the cast of that seed."""
 
 
 class Dice:
@@ -55,17 +57,23 @@ class Dice:
         self._source, self._services, self._risk = source, services, risk
         self._numbers = count(1)
 
+    def with_arguments(self, operation: Operation) -> list:
+        return [operation.name, *(getattr(self, each)() for each in operation.arguments)]
+
     def service(self) -> str:
         return self._source.choice(self._services)
 
     def site(self) -> str:
-        return self.service().replace("finder", "wiki")
+        return self._service_among("shop", "blog")
 
     def replicable(self) -> str:
         return "blog" if self.service() == "blog" else "shop"
 
     def licensed(self) -> str:
-        return self.service().replace("blog", "wiki")
+        return self._service_among("shop", "finder")
+
+    def _service_among(self, *suitable: str) -> str:
+        return service if (service := self.service()) in suitable else "wiki"
 
     def provider(self) -> str:
         return self._source.choice(["finder", "finder", "seeker"])
@@ -84,6 +92,9 @@ class Dice:
 
     def api(self) -> str:
         return self._value("api-", CRASHES, CRASHES, ERRORS)
+
+    def template(self) -> str:
+        return self._value("template-", CRASHES)
 
     def secret(self) -> str:
         return self._value("licence-", CRASHES, ERRORS, ERRORS)
@@ -107,12 +118,15 @@ class _Generator:
 
     def __init__(self, seed: int) -> None:
         source = self._source = random.Random(seed)
-        self._dice = Dice(source, source.choice(_CASTS), risk=source.choice([0.1, 0.4, 0.6]))
-        self._weights = {name: each.weight for name, each in OPERATIONS.items() if source.random() < 0.3}
+        self._guest, cast = _GUESTS.get(seed // 10 % 10) or ("", source.choice(_CASTS))
+        self._dice = Dice(source, cast, risk=source.choice([0.1, 0.4, 0.6]))
+        common = [each for each in OPERATIONS.values() if each.weight]
+        self._weights = {each.name: each.weight for each in common if source.random() < 0.3}
         self._weights[source.choice(["set-title", "set-image"])] = 4
         # Any run of consecutive seeds that is long enough favours each operation once, even the rare ones.
-        self._favourite = list(OPERATIONS.values())[seed % len(OPERATIONS)]
+        self._favourite = common[seed % len(common)]
         self._weights[self._favourite.name] = 4
+        self._weights |= {self._guest: 8, "rollback": 3} if self._guest else {}
         self._calm = source.choice([5, 5, 12])
         """The weight of the timers. In a calm mesh, more changes get through a whole rollout."""
         self._faults = {name: source.random() < share for name, share in _FAULT_SHARES.items()}
@@ -138,15 +152,17 @@ class _Generator:
         return drawn if isinstance(drawn, list) else [drawn]
 
     def draw_past(self) -> list[Step]:
-        """Give some meshes replicas early, because few histories would add one and then release."""
+        """Add a guest's services, or sometimes replicas: few histories would add one and then release."""
+        if self._guest:
+            return [{"do": "command", "run": self._dice.with_arguments(OPERATIONS[self._guest])}]
         if self._dice.service() == "shop" and self._chance(0.6):
-            return [{"do": "command", "run": self._with_arguments(OPERATIONS["set-replicas"])}]
+            return [{"do": "command", "run": self._dice.with_arguments(OPERATIONS["set-replicas"])}]
         return []
 
     def add_favourite(self, steps: list[Step]) -> None:
         """Run the favoured operation twice, so that one which toggles does both of its commands."""
         for _ in range(2):
-            step = {"do": "command", "run": self._with_arguments(self._favourite)}
+            step = {"do": "command", "run": self._dice.with_arguments(self._favourite)}
             steps.insert(self._source.randint(0, len(steps)), step)
 
     def _chance(self, probability: float) -> bool:
@@ -155,10 +171,7 @@ class _Generator:
     def _operation(self, *, must_edit: bool) -> list:
         allowed = [name for name in self._weights if OPERATIONS[name].is_edit or not must_edit]
         (chosen,) = self._source.choices(allowed, [self._weights[name] for name in allowed])
-        return self._with_arguments(OPERATIONS[chosen])
-
-    def _with_arguments(self, operation: Operation) -> list:
-        return [operation.name, *(getattr(self._dice, each)() for each in operation.arguments)]
+        return self._dice.with_arguments(OPERATIONS[chosen])
 
     def _with_race(self, step: Step, is_nested: bool, probability: float) -> Step:
         if not is_nested and self._chance(probability):

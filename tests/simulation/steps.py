@@ -17,9 +17,10 @@ from tests.simulation.oracle.comments import (
     check_revert_is_newest,
     colour_of,
 )
+from tests.simulation.oracle.history import check_history
 from tests.simulation.oracle.ledger import Check, Falsehood
 from tests.simulation.oracle.outages import TIMER_SECONDS
-from tests.simulation.oracle.status import check_history, check_status
+from tests.simulation.oracle.status import check_status
 from tests.simulation.oracle.truth import CONTROLLER, CONTROLLER_NODE, NODES
 from tests.simulation.pull_requests import play_merge, play_revert
 from tests.simulation.scene import Scene

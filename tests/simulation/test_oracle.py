@@ -323,7 +323,6 @@ CASES = {
     "rollback hides that it undoes a served value": (
         [
             command("edit-provider", "finder", "api-1"),
-            command("set-image", "finder", "1.1"),
             command("rollback", "finder"),
         ],
         change_output("rollback", '"undone": [', '"undone": [], "ignored": ['),
@@ -350,20 +349,18 @@ CASES = {
         [Check.STATUS_ADVICE],
     ),
 }
-IN_CI = (
-    *("command ignores a setting", "merge ignores a release", "comment denies its effect"),
-    *("command fails without a cause", "plan hides a restart", "restart does nothing", "pull raises"),
-)
+OF_ENDING = {Check.CONVERGENCE, Check.STATUS_ADVICE, Check.REVERT_ADVICE, Check.HISTORY_COMPLETE}
+"""The lies of other checks show without the ending, which takes most of a history's time."""
 
 
 @pytest.mark.parametrize("case", CASES)
-@pytest.mark.system(except_for=IN_CI)
 def test_planted_lie_is_noticed(machines, case):
     steps, plant, checks = CASES[case]
-    assert play_history(machines, steps).ledger.violations == []
+    with_ending = not OF_ENDING.isdisjoint(checks)
+    assert play_history(machines, steps, with_ending=with_ending).ledger.violations == []
     with pytest.MonkeyPatch.context() as patch:
         plant(patch)
-        scene = play_history(machines, steps, with_ending=checks != [Check.NO_TRACEBACK])
+        scene = play_history(machines, steps, with_ending=with_ending)
     assert {*checks} <= {each.check for each in scene.ledger.violations}, "\n".join(scene.trace)
 
 

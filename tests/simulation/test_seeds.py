@@ -1,6 +1,7 @@
 """Random histories. A new violation is shrunk, and stored in `schedules` as a test."""
 
 import os
+import random
 import secrets
 from collections import Counter
 
@@ -9,16 +10,23 @@ import pytest
 from tests.simulation.histories import StoredSchedule, open_violations, play_history, shrink
 from tests.simulation.operations import OPERATIONS
 from tests.simulation.oracle.ledger import Check
-from tests.simulation.schedule import generate_schedule
+from tests.simulation.schedule import Dice, generate_schedule
 from tests.simulation.steps import STEPS
 
 pytestmark = pytest.mark.integration
-FIXED_SEEDS = (*range(len(OPERATIONS)), 44, 102)
-"""One seed favours each operation. The last two add a forge's return, `hand` and a failing release job."""
+FIXED_SEEDS = (*range(sum(bool(each.weight) for each in OPERATIONS.values())), 44, 102, 50)
+"""One seed favours each operation. 44 and 102 add a forge's return, `hand` and a failing release job."""
 CI_SEEDS = (9, 10, 11, 12, 23, 44)
 """The fixed seeds that fit into CI. Together, they draw almost every operation."""
 FRESH_SEEDS = int(os.environ.get("GITMESH_SIMULATIONS", "20"))
 SEEDS_PER_TEST = 20
+BEFORE = {
+    "rollback": [["set-title", "shop", "before"]],
+    "supply-secret": [["supply-secret", "finder", "before"]],
+    "open-or-close-preview": [["open-or-close-preview", "1.0"]],
+    "edit-template": [["edit-template", "before"]],
+}
+"""What an operation needs first, or needs to reach all of its commands."""
 FAULTS = (
     *("git failure", "lost reply", "forge outage", "power cut", "killed pull", "competing step"),
     *("crash", "failing page", "failing release job", "no certificate"),
@@ -52,6 +60,20 @@ def assert_no_new_violation(machines, seed, scene):
 @pytest.mark.system(except_for=[str(each) for each in CI_SEEDS])
 def test_claims_are_true(machines, fixed_history, seed):
     assert_no_new_violation(machines, seed, fixed_history(seed))
+
+
+@pytest.mark.parametrize("name", OPERATIONS)
+def test_operation_succeeds_in_a_calm_mesh(machines, name):
+    """The oracle does not judge a refused request, so only this notices a command that always refuses."""
+    dice, operation = Dice(random.Random(0), ["shop"], risk=0), OPERATIONS[name]
+    runs = [*BEFORE.get(name, ()), *(dice.with_arguments(operation) for _ in operation.commands or [name])]
+    steps = [{"do": "command", "run": each} for each in runs]
+    if name == "break-or-repair-main":
+        steps = [{"do": "merge", "edits": runs, "unchecked": True}]
+    scene = play_history(machines, steps, with_ending=False)
+    expected = [f"operation {name}", *(f"command {each}" for each in operation.commands)]
+    assert [each for each in expected if not scene.counts[each]] == [], "\n".join(scene.trace)
+    assert scene.ledger.violations == []
 
 
 @pytest.mark.system

@@ -177,6 +177,7 @@ def _as_started(copy: str, container) -> Container:
         title=variables.get("TITLE", ""),
         api=variables.get("API", ""),
         secret=variables.get("LICENCE") or files.get("/licence", ""),
+        template=next((text for path, text in files.items() if path.startswith("/etc/watch/")), ""),
     )
     port = next((each.port for each in container.spec.publish), 0)
     return Container(copy, settings, files.get("/token", ""), port)

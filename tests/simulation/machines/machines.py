@@ -115,6 +115,7 @@ class Machines:
         with self.network.running(process), suppress(RepoError, KilledError):
             if glance(self.world.root(node), clock.now) is None:
                 pull(self.world.installed(node), clock.now, clock=lambda: clock.now, timed=True)
+        self.truth.pulled[node] = self.truth.now
         if all(actor != node for _, actor in self.truth.outages[outages:]):
             self.truth.reported[node], self.truth.silence[node] = observed or self.truth.now, 0
             self.truth.reports.append((node, self.truth.reported[node]))
@@ -213,6 +214,7 @@ class Machines:
             assert status.exit_code == 0, status.output
         del self.truth.moments[:-1]
         self.truth.reported, self.truth.reports = dict.fromkeys(NODES, 0), []
+        self.truth.pulled = dict.fromkeys(NODES, 0)
         self._saved = self.clock.now, self.state, self.forge.objects
         subprocess.run(["cp", "-a", world.folder, self._snapshot], check=True)
 

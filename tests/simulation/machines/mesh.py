@@ -8,6 +8,7 @@
 | `seeker` on delphi | Another provider of `search` |
 | `blog` | A site and start-first updates. Operations add it to staging, where it can have a preview. |
 | `caller` | The address of `shop`. An operation adds it. |
+| `monitor` | A file for each consumer, from a template. An operation adds it with its consumer, `watched`. |
 
 delphi also runs the controller, the vault and the edge.
 """
@@ -72,6 +73,24 @@ containers:
     env:
       API: '${{shop:url}}'
 """
+_WORKER = """\
+module: {name}
+requires:
+  title: {{operator: {{type: string}}, default: t0}}
+{requires}
+containers:
+  main:
+    image: {image}
+    health: {{command: ['true'], within: 20s}}
+    env:
+      TITLE: '${{title:value}}'
+{rest}
+"""
+_MONITOR = """\
+    files:
+      '/etc/watch/${consumer:as:dns}': {each: watch, text: template-0}
+provides:
+  watch: {}"""
 _SHOP = """\
     files: {/token: {text: '${token:value}'}}
     update: start-first
@@ -88,6 +107,8 @@ _MODULES = {
     ),
     "seeker": (_PROVIDER, "", ""),
     "caller": (_CALLER, "", ""),
+    "monitor": (_WORKER, "", _MONITOR),
+    "watched": (_WORKER, "  watch: {module: watch}", ""),
 }
 _ASSIGNMENTS = {
     "athens/shop": "values: {web.name: shop.example.org}\n",
@@ -110,6 +131,7 @@ def write_services(world: World) -> None:
     controller = "assignments/delphi/gitmesh-controller.yaml"
     shutil.copy(PROJECT / "mesh-repo-template" / controller, world.mesh / controller)
     world.write("contracts/search.yaml", "contract: search\nfields:\n  api: {type: string}\n")
+    world.write("contracts/watch.yaml", "contract: watch\nfields: {}\n")
     world.edit("mesh.yaml", ["choose", "search"], "finder@sparta")
     world.edit("assignments/delphi/caddy.yaml", ["shared"], True)
     for name, (template, requires, rest) in _MODULES.items():

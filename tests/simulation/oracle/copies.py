@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from tests.simulation.oracle.effects import Values, failures_since, has_values, why_not_gone, why_not_run
+from tests.simulation.oracle.effects import Values, has_values, why_not_gone, why_not_run
 from tests.simulation.oracle.ledger import Falsehood, Ledger
 from tests.simulation.oracle.truth import Container
 
@@ -23,11 +23,12 @@ class Copy:
     new: Values
 
     def runs_change(self) -> Iterator[Falsehood]:
-        """This says nothing about its front page."""
+        # Excuse "applied page": this says nothing about its front page.
         unmet = why_not_run(self.ledger, self.since, self.id, self.new)
         return (each for each in unmet if each.kind != "page-fails")
 
     def serves_previous(self) -> Iterator[Falsehood]:
+        # Excuse "same settings": without `new` ones, the oracle cannot tell the two versions apart.
         def holds(container: Container | None) -> bool:
             return bool(
                 container and container.is_alive and not (self.new and has_values(container, self.new))
@@ -48,12 +49,17 @@ class Copy:
         return why_not_gone(self.ledger, self.since, self.id)
 
     def has_failed(self) -> Iterator[Falsehood]:
-        """A node keeps reporting a configuration that it has given up, so any earlier failure counts."""
-        if all(each.copy != self.id for each in failures_since(self.ledger, 0)):
-            yield Falsehood("nothing-failed", f"{self.id} has never failed")
+        truth = self.ledger.truth
+        # Excuse "given up": a node keeps reporting such a configuration, without trying it again.
+        given_up = (each for each in truth.started_since(0) if has_values(each, self.new))
+        broken = (each for each in (*given_up, *truth.started_since(self.since)) if each.is_broken)
+        # Excuse "failed release": nor does it run the release job of that version again.
+        jobs = (each for each in truth.failed_jobs if each.settings.version == self.new.get("version"))
+        if all(each.copy != self.id for each in (*broken, *jobs)):
+            yield Falsehood("nothing-failed", f"{self.id} has not failed with {dict(self.new)}")
 
     def is_unconfirmed(self) -> Iterator[Falsehood]:
-        """Doubt is never false. The convergence check makes sure that it ends."""
+        # Excuse "doubt": it is never false. The convergence check makes sure that it ends.
         return iter(())
 
     def _unless_ever(

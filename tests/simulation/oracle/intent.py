@@ -12,7 +12,7 @@ import yaml
 
 from tests.simulation.oracle.truth import Settings
 
-SERVICES = ("shop", "wiki", "finder", "seeker", "blog", "blog-pr-1")
+SERVICES = ("shop", "wiki", "finder", "seeker", "blog", "blog-pr-1", "monitor")
 PREVIEW = "blog-pr-1"
 UNSUPPLIED = "unsupplied"
 """The name of a requirement for which nobody supplies a secret. The controller refuses such a commit."""
@@ -67,6 +67,16 @@ class Commit:
     """The files that it has changed."""
     callers: tuple[str, ...] = ()
     """The nodes that run the service which calls `shop`."""
+
+    def consumers_of(self, provider: str) -> set[str]:
+        return {name for name, each in self.services.items() if each.provider == provider}
+
+    def parts_changed_since(self, old: Commit, service: str) -> set[str]:
+        parts = {*self.services[service].changed_parts(old.services[service])}
+        # Excuse "unused value": no deployment shows it, unless the same copy gets it before and after.
+        consumers = self.consumers_of(service) & old.consumers_of(service)
+        is_used = any(self.services[each].lead == old.services[each].lead for each in consumers)
+        return parts if is_used else parts - {"serves"}
 
 
 class Main:
@@ -168,7 +178,7 @@ def _read_intent(tree, name: str, node: str, assignment: dict) -> Intent:
     return Intent(
         lead=node,
         replicas=tuple(sorted(assignment.get("replicas") or ())),
-        settings=Settings(_tag_of(image), values.get("title", "t0"), api),
+        settings=Settings(_tag_of(image), values.get("title", "t0"), api, template=_template_of(module)),
         host=values.get("web.name", ""),
         provider=provider,
         serves=_served_value(module),
@@ -195,7 +205,13 @@ def _tag_of(image: str) -> str:
 
 
 def _served_value(module: dict) -> str:
-    return module["provides"]["search"]["serves"]["api"] if "provides" in module else ""
+    search = module.get("provides", {}).get("search")
+    return search["serves"]["api"] if search else ""
+
+
+def _template_of(module: dict) -> str:
+    files = module["containers"]["main"].get("files", {}).values()
+    return next((each["text"] for each in files if "each" in each), "")
 
 
 def _is_paused(node: dict) -> bool:

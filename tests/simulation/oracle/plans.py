@@ -19,7 +19,7 @@ def check_plan(ledger: Ledger, commit: Commit, plan: dict) -> None:
 
     def falsehoods(service: str) -> Iterator[Falsehood]:
         old, new = base.services[service], commit.services[service]
-        # The vault rejects a secret that a revert has brought back, so that restarts nothing.
+        # Excuse "old secret": the vault rejects one that a revert has brought back, so it restarts nothing.
         earlier = [each.services[service].settings.secret for each in ledger.main.commits[: base.number + 1]]
         has_new_secret = new.settings.secret not in earlier or new.rotations > old.rotations
         restarts = has_new_secret or old.settings.public != new.settings.public
@@ -43,6 +43,7 @@ def check_pull(ledger: Ledger, node: str, since: int, *, is_disturbed: bool) -> 
         old = before.serving.get(copy)
         if new.node == node and new is not old:
             claim = f"{copy} has started with {new.settings}"
+            # Excuse "killed pull": the next one may start a container again.
             ledger.judge(Check.PLANNED_START, claim, _unplanned(ledger, None if is_disturbed else old, new))
             if old and old.answers and new.service in _START_FIRST:
                 ledger.judge(Check.ROLLOUT, claim, _exposed_failure(ledger, old, new))
@@ -75,7 +76,7 @@ def _unplanned(ledger: Ledger, old: Container | None, new: Container) -> Iterato
 
 
 def _was_taken_away(ledger: Ledger, container: Container) -> bool:
-    """Return whether a deployment removed the copy. Its node may apply that and its return at once."""
+    # Excuse "taken away": a node may apply a copy's removal and its return at once.
     moments = enumerate(ledger.truth.moments)
     started = next(index for index, each in moments if each.serving.get(container.copy) is container)
     deployed = ledger.main.deployed() if container.service in SERVICES else ()
@@ -86,6 +87,7 @@ def _was_taken_away(ledger: Ledger, container: Container) -> bool:
 def _exposed_failure(ledger: Ledger, old: Container, new: Container) -> Iterator[Falsehood]:
     """A bad release stops at the lead, and a start-first update keeps it from visitors."""
     asked = [each.services[new.service] for each in ledger.main.commits]
+    # Excuse "any lead": a move may have made the node the lead of this release.
     is_lead = any(each.lead == new.node for each in asked if each.settings.public == new.settings.public)
     release = Settings(**new.settings.public)
     if not is_lead and (release.crashes_on("the lead") or release.page_fails):

@@ -9,13 +9,10 @@ from dataclasses import replace
 from tests.simulation.oracle.effects import has_failed, served_since
 from tests.simulation.oracle.intent import Commit
 from tests.simulation.oracle.ledger import Check, Falsehood, Ledger
-from tests.simulation.oracle.outages import names_outage
+from tests.simulation.oracle.outages import names_outage, nodes_named_in
 
 _NOT_CHANGES = ("is_stopped", "rotations")
-"""A stopped service stays stopped, and a rotation changes no configuration."""
 _REPAIR = re.compile(r"\bgit |\bgitmesh (?!explain|history|list|logs|show|status)| --to ")
-_SECRET_STAYS = re.compile(r"the secret \S+ was replaced, and the vault accepts no older file")
-_MOVE_STAYS = re.compile(r"the move from \w+ stays")
 
 
 def check_rollback(
@@ -28,35 +25,37 @@ def check_rollback(
     has_target: bool,
     errors: str = "",
 ) -> None:
-    """Judge the commit `result` of a rollback that was drafted when main was at `base`.
-
-    A plain rollback must refuse to keep a replaced secret. One whose user gave `--to` may warn instead.
-    It may pass a move only if it says so, and the service did not work before that move either.
-    A provider's `--to` may name the last commit with which a consumer worked, and so undo several changes.
-    """
-    if ledger.main.parent_of(result).services[service] == base.services[service]:  # or a teammate was faster
-        claim = f"rollback of {service} made commit {result.number}"
-        stated = document["rollback"]
-        is_warned = has_target and any(_SECRET_STAYS.match(each) for each in stated["warnings"])
-        is_aimed = has_target and bool(base.services[service].serves)
-        announced = {"secret"} if is_warned else set()
-        last = _last_change(ledger, service, base)
-        before = ledger.main.parent_of(last)
-        if _MOVE_STAYS.search(errors) and not _has_served(ledger, service, before):
-            announced |= {"lead", "replicas"}
-        may_skip = is_aimed or _may_skip(ledger, service, last, stated)
-        falsehoods = _falsehoods(ledger, service, result, stated, announced, may_skip=may_skip)
-        ledger.judge(Check.ROLLBACK, claim, falsehoods)
+    """Judge the commit `result` of a rollback that was drafted when main was at `base`."""
+    # Excuse "faster teammate": after another change of the service, its last change is not the drafted one.
+    if ledger.main.parent_of(result).services[service] != base.services[service]:
+        return
+    stated, last = document["rollback"], _last_change(ledger, service, base)
+    before, announced = ledger.main.parent_of(last), set[str]()
+    # Excuse "kept secret": with `--to`, it may advise `hand` instead of refusing.
+    if has_target and any("gitmesh hand " in each for each in stated["warnings"]):
+        announced.add("secret")
+    # Excuse "passed move": it may stay if the rollback names the former node, on which nothing worked either.
+    if before.services[service].lead in nodes_named_in(errors) and not _has_served(ledger, service, before):
+        announced |= {"lead", "replicas"}
+    # Excuse "broken consumer": its advice leads `--to` the last values with which it worked.
+    is_aimed = has_target and not all(
+        _has_served(ledger, each, before) for each in before.consumers_of(service)
+    )
+    may_skip = is_aimed or _may_skip(ledger, service, last, stated)
+    falsehoods = _falsehoods(ledger, service, result, stated, announced, may_skip=may_skip)
+    ledger.judge(Check.ROLLBACK, f"rollback of {service} made commit {result.number}", falsehoods)
 
 
 def check_refusal(ledger: Ledger, service: str, base: Commit, document: dict, errors: str) -> None:
-    """Judge a rollback that has changed nothing. It needs no advice if there is nothing to undo."""
+    """Judge a rollback that has changed nothing."""
     error, last = document.get("error") or {}, _last_change(ledger, service, base)
     text = " ".join(
         [error.get("message", ""), error.get("command") or "", *document.get("notes", ()), errors]
     )
+    # Excuse "nothing to undo": a new service needs no advice.
     is_new = not (last.number and ledger.main.parent_of(last).services[service].lead)
     has_advice = document.get("refusals") or _REPAIR.search(text)
+    # Excuse "outage": then the advice is to try again.
     is_excused = is_new or has_advice or names_outage(ledger, text, base.moment)
     falsehoods = [] if is_excused else [Falsehood("no-advice", f"it only says {text!r}")]
     ledger.judge(
@@ -65,7 +64,7 @@ def check_refusal(ledger: Ledger, service: str, base: Commit, document: dict, er
 
 
 def _last_change(ledger: Ledger, service: str, until: Commit) -> Commit:
-    """A change and its reversal are no change if no deployment had them."""
+    # Excuse "void change": a change and its reversal are none if no deployment had them.
     while until.number and not _changed_parts(ledger, service, until):
         until = ledger.main.parent_of(until)
     earlier = [each for each in ledger.main.deployed() if each.number < until.number]
@@ -74,20 +73,22 @@ def _last_change(ledger: Ledger, service: str, until: Commit) -> Commit:
 
 
 def _changed_parts(ledger: Ledger, service: str, commit: Commit) -> set[str]:
-    old = ledger.main.parent_of(commit).services[service]
-    return {*commit.services[service].changed_parts(old)} - {*_NOT_CHANGES}
+    # Excuse "stop": a stopped service stays stopped, and a rotation changes no configuration.
+    return commit.parts_changed_since(ledger.main.parent_of(commit), service) - {*_NOT_CHANGES}
 
 
 def _falsehoods(
     ledger: Ledger, service: str, result: Commit, stated: dict, announced: set[str], *, may_skip: bool
 ) -> Iterator[Falsehood]:
     main, current = ledger.main, ledger.main.parent_of(result)
-    before, after = current.services[service], result.services[service]
+    after = result.services[service]
     last, target = _last_change(ledger, service, current), main.find(stated["to"]).services[service]
-    if after.lead in target.replicas:  # a move to a replica's node swaps the two, and stays
+    # Excuse "swapped lead": a move to a replica's node swaps the two, and stays.
+    if after.lead in target.replicas:
         target = replace(target, replicas=tuple(sorted({*target.nodes} - {after.lead})))
-    due, undone = _changed_parts(ledger, service, last), {*after.changed_parts(before)}
-    if "provider" in due | undone:  # it gets that provider's present value
+    due, undone = _changed_parts(ledger, service, last), result.parts_changed_since(current, service)
+    # Excuse "other provider": the service gets that provider's present value.
+    if "provider" in due | undone:
         due, undone = due - {"api"}, undone - {"api"}
     yield from _false_statements(ledger, service, result, stated)
     for part in sorted(undone):
@@ -96,17 +97,17 @@ def _falsehoods(
     goal = target if may_skip else main.parent_of(last).services[service]
     kept = sorted(part for part in due - announced if after.parts[part] != goal.parts[part])
     yield from (Falsehood(f"keeps-{part}", f"the {part} of commit {last.number} stays") for part in kept)
-    # What a provider serves is part of its consumers' histories, so its own has no entry to stop at.
-    if (earlier := undone - due - {"serves"}) and not (kept or may_skip):
+    if (earlier := undone - due) and not (kept or may_skip):
         yield Falsehood("too-far", f"it also undoes the earlier {sorted(earlier)}")
     yield from _unnamed_changes(ledger, service, result, stated)
 
 
 def _may_skip(ledger: Ledger, service: str, last: Commit, stated: dict) -> bool:
-    """It may go further back if the previous configuration has not worked, or no report has said so yet."""
     previous = ledger.main.parent_of(last)
+    # Excuse "unconfirmed": the history shows a configuration as healthy only after a report.
     is_unknown = stated["unconfirmed"] and not _was_reported(ledger, service, previous, until=last.moment)
-    return bool(stated["skipped"] or is_unknown or not _has_served(ledger, service, previous))
+    # Excuse "never served": nor does it show one as healthy that has not worked.
+    return bool(is_unknown or not _has_served(ledger, service, previous))
 
 
 def _was_reported(ledger: Ledger, service: str, commit: Commit, *, until: int) -> bool:
@@ -121,7 +122,9 @@ def _unnamed_changes(ledger: Ledger, service: str, result: Commit, stated: dict)
     """The plan names the commit that set each of the service's own values that it replaces."""
     main, named = ledger.main, {each["id"] for each in stated["undone"]}
     since = main.commits[main.find(stated["to"]).number + 1 : result.number]
-    for part in sorted(_changed_parts(ledger, service, result) & {"title", "version", "host", "serves"}):
+    for part in sorted(
+        _changed_parts(ledger, service, result) & {"title", "version", "host", "serves", "template"}
+    ):
         setters = [each for each in since if part in _changed_parts(ledger, service, each)]
         if setters and setters[-1].id not in named:
             yield Falsehood(

@@ -1,45 +1,30 @@
-"""The claims of `status` and `history`, taken from their JSON. An unknown state or outcome is an error."""
+"""The claims of `status`, taken from its JSON. An unknown state or field is an error."""
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
-from itertools import pairwise
+from dataclasses import dataclass, replace
 
 from tests.simulation.oracle.copies import Copy, Statement
 from tests.simulation.oracle.effects import (
-    failures_since,
-    has_failed,
+    ever,
     has_reverted_secret,
-    has_values,
-    lacks_certificate,
     served_since,
     unmet_intent,
-    was_off,
     why_not_run,
 )
-from tests.simulation.oracle.intent import SERVICES, Commit
+from tests.simulation.oracle.intent import SERVICES, Commit, Intent
 from tests.simulation.oracle.ledger import Check, Falsehood, Ledger
-from tests.simulation.oracle.outages import names_outage
+from tests.simulation.oracle.outages import actors_out_since
 from tests.simulation.oracle.status_fields import unlisted_fields
+from tests.simulation.oracle.truth import EDGE, NODES
 
 SILENT_SECONDS = 2 * 3600
 """A node reports every hour, so nobody may vouch for one that has been silent this long."""
-
-
-def _is_failing(copy: Copy) -> Iterator[Falsehood]:
-    """A node keeps reporting a configuration that it has given up, but only while that is asked for."""
-    given_up = (each for each in failures_since(copy.ledger, 0) if has_values(each, copy.new))
-    broken = (each for each in copy.ledger.truth.started_since(copy.since) if each.is_broken)
-    if all(each.copy != copy.id for each in (*given_up, *broken)):
-        yield Falsehood("nothing-failed", f"{copy.id} has not failed with {dict(copy.new)}")
-
-
 _STATES: dict[str, Statement] = {
     "applied": Copy.runs_change,
     "stopped": Copy.is_gone,
-    **dict.fromkeys(("failed", "rolled-back"), _is_failing),
+    **dict.fromkeys(("failed", "rolled-back"), Copy.has_failed),
     **dict.fromkeys(
         ("starting", "held", "waiting", "paused", "stale", "behind", "unknown"), Copy.is_unconfirmed
     ),
@@ -58,26 +43,26 @@ def check_status(ledger: Ledger, status: dict) -> None:
 
 
 def check_status_facts(ledger: Ledger, status: dict, reported: Mapping[str, int]) -> None:
-    """Judge what a status, or a selection from it, says about single copies.
+    """Judge what a status, or a selection from it, says about single nodes, copies and failures.
 
     Each node's report is at least as new as its moment in `reported`.
     """
     ledger.judge(Check.STATUS_FACTS, "status has a new field", unlisted_fields(status))
-    deployed = ledger.main.find(status["commit"])
+    facts = _Facts(ledger, status, ledger.main.find(status["commit"]), reported)
     for node in status["nodes"]:
+        ledger.judge(Check.STATUS_FACTS, f"status describes {node['node']}", facts.false_node(node))
         for id_, entry in node["assignments"].items():
-            if node["deploy"] == status["deploy"] and id_.partition("@")[0] in SERVICES:
-                copy = as_deployed(ledger, deployed, id_)
-                since = max(copy.since, reported[node["node"]])
-                falsehoods = _STATES[entry["state"]](replace(copy, since=since))
-                ledger.judge(Check.STATUS_FACTS, f"status calls {id_} {entry['state']}", falsehoods)
-    for id_ in (id_ for each in status.get("replicated", ()) for id_ in each["serving"]):
-        ledger.judge(Check.STATUS_FACTS, f"status counts {id_} as serving", _never_started(ledger, id_))
-    for cause in status["causes"]:
-        if cause["severity"] == "failed":
-            ledger.judge(
-                Check.STATUS_FAILURE, f"status says {cause['text']!r}", _false_failure(ledger, cause)
-            )
+            if id_.partition("@")[0] in SERVICES:
+                claim = f"status calls {id_} {entry['state']}"
+                ledger.judge(Check.STATUS_FACTS, claim, facts.false_copy(id_, entry))
+    for each in status.get("replicated", ()):
+        ledger.judge(Check.STATUS_FACTS, f"status says {each}", facts.false_redundancy(each))
+    for each in (one for cause in status["causes"] for one in (cause, *cause.get("follow", ()))):
+        if each["severity"] == "failed" and not facts.is_founded(each):
+            falsehoods = [Falsehood("nothing-failed", "no report can show such a failure")]
+        else:
+            falsehoods = []
+        ledger.judge(Check.STATUS_FAILURE, f"status gives {each['subject']} {each['reason']}", falsehoods)
 
 
 def as_deployed(ledger: Ledger, deployed: Commit, id_: str) -> Copy:
@@ -91,65 +76,113 @@ def as_deployed(ledger: Ledger, deployed: Commit, id_: str) -> Copy:
     return Copy(ledger, id_, first.moment, deployed.services[service].settings.public)
 
 
-def _never_started(ledger: Ledger, id_: str) -> Iterator[Falsehood]:
-    """A paused node looks at no containers, so its confirmation may be older than its report."""
-    if not any(each.is_alive for each in served_since(ledger, 0, id_)):
-        yield Falsehood("never-served", "it has never run")
+@dataclass(frozen=True)
+class _Facts:
+    """Compares the parts of one status with what has happened since the reports that it has read."""
 
+    ledger: Ledger
+    status: dict
+    deployed: Commit
+    reported: Mapping[str, int]
 
-def _false_failure(ledger: Ledger, cause: dict) -> Iterator[Falsehood]:
-    """A report may be old, so any failure of its subject, or any outage that it names, counts."""
-    subject, commits = cause["subject"].partition("@")[0], ledger.main.commits
-    failed = {each.service for each in failures_since(ledger, 0)}
-    if any(lacks_certificate(intent) for each in commits for intent in each.services.values()):
-        failed.add("caddy")
-    if any(each.is_refused for each in commits):
-        failed.add("main")
-    if cause["reason"] == "site-failing" and was_off(ledger, 0, cause["subject"]):
-        failed.add(subject)
-    if cause["reason"] == "secret-rejected" and has_reverted_secret(ledger, subject):
-        failed.add(subject)
-    if subject not in failed and not names_outage(ledger, json.dumps(cause), 0, or_idle_node=True):
-        yield Falsehood("nothing-failed", f"{cause['subject']} has never failed")
+    def false_node(self, node: dict) -> Iterator[Falsehood]:
+        name, status = node["node"], self.status
+        is_current = node["deploy"] == status["deploy"]
+        if (is_current or name in status["taken"]) and not self._may_have_taken(name):
+            yield Falsehood("not-taken", "it has not pulled since its services changed")
+        if is_current and bool(node["paused"]) != (name in self.deployed.paused):
+            yield Falsehood("wrong-pause", f"the paused nodes are {sorted(self.deployed.paused)}")
+        if status["settled"] or name in status["running"]:
+            copies = (self._copy(each) for each in node["assignments"] if each.partition("@")[0] in SERVICES)
+            for copy in copies:
+                is_asked = name in self.deployed.services[copy.id.partition("@")[0]].running_on
+                unmet = (
+                    why_not_run(self.ledger, copy.since, copy.id, copy.new) if is_asked else copy.is_gone()
+                )
+                yield from (Falsehood("not-running", each.detail) for each in unmet)
 
+    def false_copy(self, id_: str, entry: dict) -> Iterator[Falsehood]:
+        service, _, node = id_.partition("@")
+        intent = self.deployed.services[service]
+        if node == intent.lead and intent.host and entry["urls"] != [f"https://{intent.host}"]:
+            yield Falsehood("wrong-url", f"its name is {intent.host}, and not in {entry['urls']}")
+        statement = _STATES[entry["state"]]
+        if statement is not Copy.has_failed:
+            yield from statement(self._copy(id_))
+        elif not self._has_failed(id_):
+            yield Falsehood("nothing-failed", "no report can show such a failure")
 
-def check_history(ledger: Ledger, entries: list[dict], *, is_settled: bool) -> None:
-    """Each outcome is true, and each deployment that changed a service is listed."""
-    listed = set()
-    for entry in entries:
-        id_, commit = entry["service"], ledger.main.find(entry["commit"])
-        if (service := id_.partition("@")[0]) in SERVICES:
-            is_due = is_settled and all(name != service for name, _ in listed)  # the newest comes first
-            listed.add((service, commit.number))
-            claim = f"history calls {id_} {entry['outcome']} at commit {commit.number}"
-            ledger.judge(Check.HISTORY_OUTCOME, claim, _false_outcome(ledger, commit, entry, is_due=is_due))
-    for old, new in pairwise(ledger.main.deployed()):
-        for service in SERVICES:
-            # A provider's value changes how its consumers run, and not the provider itself.
-            if parts := {*new.services[service].changed_parts(old.services[service])} - {"serves"}:
-                omitted = () if (service, new.number) in listed else sorted(parts)
-                falsehoods = (Falsehood(each, f"commit {new.number} changed its {each}") for each in omitted)
-                ledger.judge(Check.HISTORY_COMPLETE, f"history has no entry for {service}", falsehoods)
+    def false_redundancy(self, stated: dict) -> Iterator[Falsehood]:
+        service = stated["lead"].partition("@")[0]
+        copies = [f"{service}@{node}" for node in self.deployed.services[service].nodes]
+        if [stated["lead"], *sorted(stated["copies"][1:])] != copies:
+            yield Falsehood("wrong-copies", f"the deployment has {copies}")
+        if stated["state"] != (
+            "up" if not stated["missing"] else "degraded" if stated["serving"] else "down"
+        ):
+            yield Falsehood("wrong-redundancy", "that does not follow from its copies")
+        for id_ in stated["serving"]:
+            if not any(each.is_alive for each in served_since(self.ledger, self._last_look(id_), id_)):
+                yield Falsehood("not-serving", f"{id_} has not run since its node last looked")
+        for id_ in stated["missing"]:
+            if not (self._was_out(id_) or self._has_failed(id_)):
+                yield Falsehood("not-missing", f"{id_} has not failed, and its node is there")
 
+    def is_founded(self, failure: dict) -> bool:
+        """Return whether something has failed that a report may still show."""
+        ledger, subject = self.ledger, failure["subject"]
+        service, commits = subject.partition("@")[0], ledger.main.since(self.deployed)
+        if subject == "main":
+            return any(each.is_refused for each in commits)
+        if subject == EDGE:
+            return ever(ledger, self._last_look(EDGE), lambda each: each.routes.keys() - each.certificates)
+        # Excuse "reverted secret": the vault rejects it, although no container fails.
+        if failure["reason"] == "secret-rejected":
+            return has_reverted_secret(ledger, service)
+        if subject in NODES:
+            return self._was_out(subject)
+        nodes = self.deployed.services.get(service, Intent()).nodes
+        # Excuse "absent node": it stops a rollout, and leaves its sites to the edge's error page.
+        if failure["reason"] in ("rollout-stopped", "site-failing") and any(map(self._was_out, nodes)):
+            return True
+        # Excuse "whole module": a rollout names no copy.
+        return any(map(self._has_failed, [subject] if "@" in subject else (f"{service}@{e}" for e in NODES)))
 
-def _false_outcome(ledger: Ledger, commit: Commit, entry: dict, *, is_due: bool) -> Iterator[Falsehood]:
-    id_, outcome = entry["service"], entry["outcome"]
-    service, _, node = id_.partition("@")
-    intent, since = commit.services[service], ledger.main.last_change(service, commit).moment
-    asked = "removed" if node not in intent.nodes else "stopped" if intent.is_stopped else ""
-    if asked or outcome in ("removed", "stopped"):
-        yield from [Falsehood("wrong-state", f"that commit has it {asked or 'running'}")] * (outcome != asked)
-        return
-    if entry["version"] != intent.settings.version:
-        yield Falsehood("wrong-version", f"that commit has version {intent.settings.version}")
-    if outcome == "healthy":
-        values = vars(intent.settings) if entry["event"] == "secret" else intent.settings.public
-        yield from why_not_run(ledger, since, id_, values)
-    elif outcome == "failed":
-        has_broken = any(each.service == service for each in failures_since(ledger, since))
-        has_broken |= entry["reason"] == "secret-rejected" and has_reverted_secret(ledger, service, commit)
-        if not (has_broken or has_failed(ledger, commit, service, since=since)):
-            yield Falsehood("nothing-failed", "it has not failed since")
-    else:
-        assert outcome == "unknown", f"the oracle cannot read the outcome {outcome}"
-        yield from [Falsehood("unknown", "the mesh has settled with it")] * is_due
+    def _copy(self, id_: str) -> Copy:
+        copy = as_deployed(self.ledger, self.deployed, id_)
+        return replace(copy, since=max(copy.since, self.reported[id_.partition("@")[2]]))
+
+    def _node(self, id_: str) -> dict:
+        """Return the entry of a copy's node. A selection may lack it."""
+        return next((each for each in self.status["nodes"] if id_.endswith(each["node"])), {})
+
+    def _last_look(self, id_: str) -> int:
+        # Excuse "paused look": such a node looks at no containers, so it confirms what it saw before.
+        node = id_.partition("@")[2]
+        pauses = [each.moment for each in self.ledger.main.commits if node in each.paused]
+        if not (pauses and self._node(id_).get("paused")):
+            return self.reported[node]
+        return max(
+            (at for name, at in self.ledger.truth.reports if name == node and at < pauses[0]), default=0
+        )
+
+    def _has_failed(self, id_: str) -> bool:
+        # Excuse "node behind": it may still report what an earlier commit asked for.
+        service, node = id_.partition("@")[0], self._node(id_)
+        is_current = node.get("deploy") == self.status["deploy"] and not node["paused"]
+        commits = [self.deployed] if is_current else self.ledger.main.commits
+        asked = (each.services.get(service, Intent()).settings.public for each in commits)
+        return any(not any(Copy(self.ledger, id_, self._last_look(id_), each).has_failed()) for each in asked)
+
+    def _was_out(self, id_: str) -> bool:
+        since = min(self.reported.values())
+        return id_.rpartition("@")[2] in actors_out_since(self.ledger, since, or_idle=True)
+
+    def _may_have_taken(self, node: str) -> bool:
+        # Excuse "unchanged node": it needs no pull if its leads stay the same. A rollout holds replicas.
+        def asked(commit: Commit) -> dict:
+            leads = {name: each for name, each in commit.services.items() if each.lead == node}
+            return {name: (each.settings.public, each.is_stopped) for name, each in leads.items()}
+
+        pulled = (each for each in self.ledger.main.commits if each.moment <= self.ledger.truth.pulled[node])
+        return any(asked(each) == asked(self.deployed) for each in pulled)

@@ -7,17 +7,20 @@ from collections.abc import Iterator
 from tests.simulation.oracle.ledger import Falsehood
 
 CHECKED = {
-    "status": {"commit", "deploy", "nodes", "causes", "replicated", "wrong", "warning"},
-    "node": {"node", "deploy", "assignments"},
-    "assignment": {"state"},
-    "cause": {"subject", "severity", "reason", "commands"},
-    "replicated": {"serving"},
+    "status": {
+        *("commit", "deploy", "nodes", "causes", "replicated"),
+        *("wrong", "warning", "settled", "taken", "running"),
+    },
+    "node": {"node", "deploy", "assignments", "paused"},
+    "assignment": {"state", "urls"},
+    "cause": {"subject", "severity", "reason", "commands", "follow"},
+    "replicated": {"lead", "state", "copies", "serving", "missing"},
 }
 UNCHECKED = {
-    "It identifies the document or the entry.": {"status": {"v", "mesh"}, "replicated": {"lead"}},
+    "It identifies the document.": {"status": {"v", "mesh"}},
     "It is prose or a program's output.": {
         "status": {"summary", "health-warnings"},
-        "node": {"note", "notes"},
+        "node": {"note", "notes", "alarm"},
         "assignment": {"why", "remarks"},
         "cause": {"text", "message", "lines", "run"},
     },
@@ -26,17 +29,14 @@ UNCHECKED = {
         "node": {"age"},
         "cause": {"since"},
     },
-    "These histories have no backups, image checks or uncommitted edits.": {
+    "These histories have no backups, image checks, uncommitted edits or restarts that nobody asks for.": {
         "status": {"can-lose", "logs", "unpublished"},
         "node": {"backups"},
-        "assignment": {"newer-images", "image-notes"},
+        "assignment": {"newer-images", "image-notes", "restarts"},
     },
-    "It states a fact that no check compares with the machines yet.": {
-        "status": {"settled", "taken", "running", "rollouts", "rotations"},
-        "node": {"paused", "alarm"},
-        "assignment": {"urls", "restarts"},
-        "cause": {"on", "affects", "follow"},
-        "replicated": {"state", "copies", "missing"},
+    "It says who waits for whom. Doubt is never false, and the mesh must converge.": {
+        "status": {"rollouts", "rotations"},
+        "cause": {"on", "affects"},
     },
 }
 

@@ -25,17 +25,19 @@ EDGE = "caddy@delphi"
 
 @dataclass(frozen=True)
 class Settings:
-    """What an application reads from its image and environment. `secret` is supplied by an operator."""
+    """What an application reads from its image, environment and files. An operator supplies `secret`."""
 
     version: str = ""
     title: str = ""
     api: str = ""
     secret: str = ""
+    template: str = ""
+    """What a provider finds in the file that it gets for each consumer."""
 
     @property
     def public(self) -> dict[str, str]:
         """Return what a deployment carries. The vault delivers the secret apart from that."""
-        return {"version": self.version, "title": self.title, "api": self.api}
+        return {"version": self.version, "title": self.title, "api": self.api, "template": self.template}
 
     def crashes_on(self, node: str) -> bool:
         return any(each.endswith((CRASHES, f"{CRASHES}-on-{node}")) for each in vars(self).values())
@@ -115,6 +117,8 @@ class Truth:
         """The moment at which each node's last undisturbed pull ended. Its report is at least that new."""
         self.reports: list[tuple[str, int]] = []
         """Each node and moment that `reported` has had."""
+        self.pulled: dict[str, int] = dict.fromkeys(NODES, 0)
+        """The moment at which each node's last pull ended, even if it was disturbed."""
         self.silence: dict[str, int] = dict.fromkeys(NODES, 0)
         """The seconds since then."""
         self.moments: list[Moment] = []
