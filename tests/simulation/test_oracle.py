@@ -349,7 +349,13 @@ CASES = {
         [Check.STATUS_ADVICE],
     ),
 }
-OF_ENDING = {Check.CONVERGENCE, Check.STATUS_ADVICE, Check.REVERT_ADVICE, Check.HISTORY_COMPLETE}
+OF_ENDING = {
+    Check.CONVERGENCE,
+    Check.STATUS_ADVICE,
+    Check.REVERT_ADVICE,
+    Check.HISTORY_COMPLETE,
+    Check.COMMENT_FACTS,
+}
 """The lies of other checks show without the ending, which takes most of a history's time."""
 
 

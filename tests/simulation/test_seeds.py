@@ -68,7 +68,7 @@ def test_operation_succeeds_in_a_calm_mesh(machines, name):
     dice, operation = Dice(random.Random(0), ["shop"], risk=0), OPERATIONS[name]
     runs = [*BEFORE.get(name, ()), *(dice.with_arguments(operation) for _ in operation.commands or [name])]
     steps = [{"do": "command", "run": each} for each in runs]
-    if name == "break-or-repair-main":
+    if name in ("break-or-repair-main", "edit-readme"):  # no command publishes these
         steps = [{"do": "merge", "edits": runs, "unchecked": True}]
     scene = play_history(machines, steps, with_ending=False)
     expected = [f"operation {name}", *(f"command {each}" for each in operation.commands)]

@@ -49,15 +49,16 @@ def replicate(history):
 # --- Status ---
 
 
-def status(history, states=(), *, behind=(), paused=(), urls=(), failure=None, **fields):
-    """Judge a status. `failure` is the subject and the reason of a failed cause."""
+def status(history, states=(), *, behind=(), paused=(), urls=(), failure=(), **fields):
+    """Judge a status. `failure` is the subject, the reason and the target of a failed cause."""
     entries = {id_: {"state": state, "urls": [*urls]} for id_, state in dict(states).items()}
     nodes = [
         {"node": name, "deploy": 1 if name in behind else 2, "paused": "for repairs" * (name in paused)}
         | {"assignments": {id_: each for id_, each in entries.items() if id_.endswith(name)}}
         for name in NODES
     ]
-    causes = [{"subject": failure[0], "reason": failure[1], "severity": "failed"}] if failure else []
+    cause = dict(zip(("subject", "reason", "on"), failure, strict=False), severity="failed")
+    causes = [cause] if failure else []
     document = {"commit": history.main.published[-1].id, "deploy": 2, "nodes": nodes, "causes": causes}
     document |= {"settled": False, "taken": [], "running": [], **fields}
     check_status_facts(history.ledger, document, history.truth.reported)
@@ -213,6 +214,11 @@ def issued_certificate(history, lie):
     history.truth.certificates.update(["new.org"] * lie)
     report(history)
     status(history, failure=(EDGE, "awaits-certificate"))
+
+
+@planted("unreachable copy", "status-failure.nothing-failed", OTHERS)
+def unreachable_copy(history, lie):
+    status(history, failure=(EDGE, "port-unreachable", SHOP if lie else REPLICA))
 
 
 # --- History ---

@@ -21,6 +21,7 @@ from gitmesh.assess.message_layout import group_remarks
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.status import MeshStatus, NodeStatus
 from gitmesh.assets import asset
+from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.report.status.node_details import node_lines
 from gitmesh.trust.document_bytes import read_signed, sign_document
 from gitmesh.trust.documents import ApplyFailure, Report

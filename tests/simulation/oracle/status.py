@@ -134,6 +134,9 @@ class _Facts:
         service, commits = subject.partition("@")[0], ledger.main.since(self.deployed)
         if subject == "main":
             return any(each.is_refused for each in commits)
+        if failure["reason"] in ("port-unreachable", "node-unreachable"):
+            target, since = failure["on"], self._last_look(subject)
+            return ever(ledger, since, lambda at: not (target in at.serving and at.serving[target].is_alive))
         if subject == EDGE:
             return ever(ledger, self._last_look(EDGE), lambda each: each.routes.keys() - each.certificates)
         # Excuse "reverted secret": the vault rejects it, although no container fails.

@@ -13,7 +13,7 @@ CHECKED = {
     },
     "node": {"node", "deploy", "assignments", "paused"},
     "assignment": {"state", "urls"},
-    "cause": {"subject", "severity", "reason", "commands", "follow"},
+    "cause": {"subject", "severity", "reason", "commands", "follow", "on"},
     "replicated": {"lead", "state", "copies", "serving", "missing"},
 }
 UNCHECKED = {
@@ -36,7 +36,7 @@ UNCHECKED = {
     },
     "It says who waits for whom. Doubt is never false, and the mesh must converge.": {
         "status": {"rollouts", "rotations"},
-        "cause": {"on", "affects"},
+        "cause": {"affects"},
     },
 }
 
