@@ -170,10 +170,11 @@ class _Facts:
         )
 
     def _has_failed(self, id_: str) -> bool:
-        # Excuse "node behind": it may still report what an earlier commit asked for.
+        # Excuse "node behind": it may still report what an earlier commit asked for, as may a held replica.
         service, node = id_.partition("@")[0], self._node(id_)
         is_current = node.get("deploy") == self.status["deploy"] and not node["paused"]
-        commits = [self.deployed] if is_current else self.ledger.main.commits
+        is_lead = id_.endswith(f"@{self.deployed.services.get(service, Intent()).lead}")
+        commits = [self.deployed] if is_current and is_lead else self.ledger.main.commits
         asked = (each.services.get(service, Intent()).settings.public for each in commits)
         return any(not any(Copy(self.ledger, id_, self._last_look(id_), each).has_failed()) for each in asked)
 
