@@ -121,7 +121,7 @@ def unmet_parts(ledger: Ledger, commit: Commit) -> Iterator[Falsehood]:
         for node in sorted({*old.running_on} - {*new.running_on}):
             yield from why_not_gone(ledger, commit.moment, f"{service}@{node}")
         for node in sorted({*new.running_on} - {*old.running_on}):
-            yield from why_not_run(ledger, commit.moment, f"{service}@{node}", {})
+            yield from why_not_run(ledger, commit.moment, f"{service}@{node}", new.settings.public)
         if new.running_on:
             yield from _unmet_settings(ledger, commit, service)
             if new.host and new.host != old.host:
