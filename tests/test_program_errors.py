@@ -10,6 +10,7 @@ from gitmesh.app.release import engine
 from gitmesh.app.remote.access import Route
 from gitmesh.app.remote.ssh import LoginRejectedError, check_login
 from gitmesh.assess.overview import suggested_commands
+from gitmesh.assess.reported_facts import with_facts
 from gitmesh.assess.status import MeshStatus
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.host.adapters.edge.adapter import _fix_hint
@@ -131,7 +132,7 @@ def test_caddy():
 )
 def test_status_explains_only_a_real_rate_limit(cause, is_limited):
     message = f"podman pull: reading manifest 1 in docker.io/a/toomanyrequests: {cause}"
-    condition = Condition("shop@athens", Reason.IMAGE_UNAVAILABLE, message, Severity.FAILED)
+    condition = with_facts(Condition("shop@athens", Reason.IMAGE_UNAVAILABLE, message, Severity.FAILED))
     commands = [each.command for each in suggested_commands(condition, MeshStatus("hellas", 1, "", []))]
     assert ("gitmesh help update-images rate-limits" in commands) is is_limited
     assert ("gitmesh image pin shop" in commands) is not is_limited

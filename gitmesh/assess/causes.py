@@ -242,6 +242,7 @@ class _CauseGraph:
         for use in status.uses:
             if use.needed:
                 self._needs.setdefault(use.consumer, []).append(use.provider)
+        self._calls = {id_: calls for node in status.nodes for id_, calls in node.calls.items()}
         self._providers = {each.provider for each in status.uses}
         self._idle = {id_ for node in status.nodes for id_ in node.assignments if node.lacks_containers(id_)}
         self._vault, self._controller = status.vault, status.controller
@@ -304,6 +305,13 @@ class _CauseGraph:
         elif reason is Reason.SITE_FAILING:
             yield self._find(subject, Trait.FAILS_CONSUMERS, Trait.SILENT_BACKEND, Reason.PORT_UNREACHABLE)
             yield from self._provider_outages(subject)
+            for called, result in self._calls.get(subject, {}).items():
+                yield self._find(called, Trait.BROKEN)
+                if result.is_sole_cause:
+                    yield self._find(called, Reason.BREAKS_CALLER, Reason.AWAITS_CALLER, Reason.SITE_FAILING)
+        elif reason is Reason.AWAITS_CALLER:
+            yield self._find(subject_node(condition.on), Trait.NODE_INACTIVE)
+            yield self._find(condition.on, Reason.ASSIGNMENT_PAUSED)
         elif reason is Reason.UPDATING:
             yield self._find(subject, Reason.ROLLED_BACK)
         elif reason.has(Trait.OUTAGE_SYMPTOM):

@@ -80,6 +80,11 @@ class Expectation(Struct, frozen=True, kw_only=True):
     awaits_reporting_nodes: bool = False
     """Whether, without `awaits_timers`, to wait for an unreachable node's own pull while it still reports."""
 
+    @property
+    def needs_answers(self) -> bool:
+        """Return whether the services' own front pages must answer."""
+        return bool(self.healthy or self.must_serve or self.sites or self.restores)
+
 
 class SiteAnswer(StrEnum):
     """What a request shows about a site."""
@@ -87,9 +92,7 @@ class SiteAnswer(StrEnum):
     VERIFIED = "verified"
     """The mesh's edge answered without a server error."""
     ERROR = "error"
-    """The mesh's edge answered with a gateway error, or with an error from a page that has worked."""
-    UNAVAILABLE = "unavailable"
-    """The service itself answered with an error that may be intended, such as a maintenance page."""
+    """The mesh's edge answered with a server error that the module does not declare."""
     ANONYMOUS = "anonymous"
     """The answer is no error, but may come from an older edge, a CDN or another server."""
     UNFORWARDED = "unforwarded"

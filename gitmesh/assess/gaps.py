@@ -58,7 +58,7 @@ class Gap(Struct, frozen=True):
 
 
 _OF_MAIN = {Reason.MAIN_REFUSED: GapKind.REFUSED, Reason.AWAITS_APPROVAL: GapKind.UNAPPROVED}
-_NOT_SERVED = (SiteAnswer.UNREACHED, SiteAnswer.REJECTED, SiteAnswer.UNAVAILABLE)
+_NOT_SERVED = (SiteAnswer.UNREACHED, SiteAnswer.REJECTED)
 _OF_RESTORE = {
     TransferPhase.CANCELLED: GapKind.RESTORE_CANCELLED,
     TransferPhase.ABORTED: GapKind.RESTORE_ABORTED,
@@ -156,7 +156,8 @@ def _service_gaps(expected: Expectation, evidence: Evidence, selection: Selectio
         ):
             ids.add(id_)
     troubled = {subject for each in selection.causes for subject in each.concerns}
-    unwanted = (CopyState.TRIED, CopyState.STOPPED) if expected.must_serve else (CopyState.TRIED,)
+    unwanted = {CopyState.TRIED, *([CopyState.UNANSWERED] if expected.needs_answers else ())}
+    unwanted |= {CopyState.STOPPED} if expected.must_serve else set()
     ids -= {each.condition.subject for each in selection.earlier}.intersection(expected.only_serving)
     for id_ in sorted(ids):
         node = nodes.get(node_of(id_))

@@ -146,8 +146,18 @@ def with_outcomes(
         by_service[entry.service].append(entry)
     for entry in listed:
         has_run = entry.event is not HistoryEvent.REMOVED and not entry.is_stopped
-        judged.append(_with_outcome(entry, status, kept, by_service[entry.service]) if has_run else entry)
+        result = _with_outcome(entry, status, kept, by_service[entry.service]) if has_run else entry
+        judged.append(_with_certificates(result, status) if status and result.is_healthy else result)
     return judged
+
+
+def _with_certificates(entry: HistoryEntry, status: MeshStatus) -> HistoryEntry:
+    """Withdraw `healthy` if an edge lacked a certificate for the service during the entry."""
+    for node in status.nodes:
+        for each in node.uncertified.get(entry.service, ()):
+            if each.last >= entry.approval and (entry.until is None or each.first < entry.until):
+                return replace(entry, result=each.result, reason=each.reason)
+    return entry
 
 
 def _with_outcome(

@@ -63,7 +63,12 @@ _HINTS: Mapping[Reason, Sequence[Hint]] = {
     Reason.BACKEND_DOWN: (_LOGS, Hint("gitmesh restart {subject}")),
     Reason.NODE_UNREACHABLE: (_DOCTOR,),
     Reason.PORT_UNREACHABLE: (_DOCTOR,),
-    Reason.SITE_FAILING: (_LOGS, _ROLLBACK),
+    Reason.BREAKS_CALLER: (_ROLLBACK, _LOGS),
+    Reason.SITE_FAILING: (
+        _LOGS,
+        _ROLLBACK,
+        Hint("gitmesh explain site-failing", remark="if the error is intended"),
+    ),
     Reason.AWAITS_IMAGE: (Hint('systemctl status "gitmesh-image-*"', "{node}"),),
     Reason.AWAITS_BACKUP: (_BACKUP_LOG,),
     Reason.BACKUP_FAILED: (Hint("gitmesh backup run", remark="to retry now"),),
@@ -88,6 +93,7 @@ _OVERDUE_EXPLANATIONS = {
     Reason.AWAITS_BACKEND: "the server is not responding",
     Reason.AWAITS_CERTIFICATE: "not issued yet; point the host name to this node in DNS and open ports 80 "
     "and 443, or cover it with the certificate of the lego module",
+    Reason.AWAITS_CALLER: "the caller's node has not requested the page since the change",
     Reason.AWAITS_PROVIDER: "the provider has not confirmed, or the vault has not relayed the confirmation",
     Reason.AWAITS_VAULT: "the vault has not sealed the secret for this node",
     Reason.AWAITS_PULL: "the node is off, its timer is not running, or it cannot reach the git host",
@@ -98,6 +104,7 @@ _AWAITED_EVENTS = {
     **dict.fromkeys((Reason.STARTING, Reason.UNHEALTHY, Reason.CONTAINER_ENDED), " to become healthy"),
     **dict.fromkeys((Reason.AWAITS_PULL, Reason.NODE_UNREPORTED, Reason.NODE_SILENT), " to report"),
     Reason.SITE_FAILING: " to serve its site",
+    Reason.AWAITS_CALLER: " to be tried by its callers",
 }
 _QUOTES_LAST_LINE = (Reason.CONTAINER_ENDED, Reason.STARTING)
 

@@ -48,6 +48,7 @@ def select(expected: Expectation, status: MeshStatus, began: int = 0) -> Selecti
 
     `began` is when the change was first approved, if that is known.
     """
+    status = _without_uncounted_pages(expected, status)
     nodes = Overview(status, ()).about(expected.names).status.nodes if expected.names else status.nodes
     causes = _causes_about(expected.names, nodes, status) if expected.names else Overview.of(status).causes
     if dropped := _revoked_replica_nodes(expected, status, causes):
@@ -62,6 +63,22 @@ def select(expected: Expectation, status: MeshStatus, began: int = 0) -> Selecti
         if _is_providers_own(each, expected) or _is_earlier_failure(each, expected, status, changed, began)
     ]
     return Selection(nodes, [each for each in counted if each not in earlier], earlier)
+
+
+def _without_uncounted_pages(expected: Expectation, status: MeshStatus) -> MeshStatus:
+    """Drop the conditions of pages from a wait for one step, after which other services may still be down."""
+    if expected.healthy or expected.must_serve:
+        return status
+    dropped = {
+        Reason.AWAITS_CALLER,
+        Reason.BREAKS_CALLER,
+        *([] if expected.needs_answers else [Reason.SITE_FAILING]),
+    }
+    nodes = [
+        replace(node, conditions=[each for each in node.conditions if each.reason not in dropped])
+        for node in status.nodes
+    ]
+    return replace(status, nodes=nodes)
 
 
 def _revoked_replica_nodes(expected: Expectation, status: MeshStatus, causes: Sequence[Cause]) -> set[str]:

@@ -90,6 +90,8 @@ def read_report(
         serving=report.serving,
         not_installed={id_ for id_ in assignments if may_run(report, id_) is False},
         confirmed=report.confirmed,
+        calls={id_: each for id_, each in (report.calls or {}).items() if node_of(id_) == report.node},
+        uncertified=report.uncertified or {},
         lists_copies=report.runs is not None,
         transfers={id_: each.phase for id_, each in (report.transfers or {}).items()},
         leaving=tuple(f"{module}@{report.node}" for module in sorted(unassigned)),

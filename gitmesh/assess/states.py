@@ -65,10 +65,12 @@ def states_by_name(status: MeshStatus, causes: Iterable[Cause], down: Collection
 
 
 def _impaired_by(cause: Cause) -> set[str]:
-    """Return what the cause concerns, except for nodes that merely have a tunnel to an absent peer."""
+    """Return what the cause concerns, except for nodes and services that merely wait for an absent one."""
     if cause.condition.reason is Reason.TUNNEL_SILENT:
         return cause.concerns  # either end may be at fault
-    follow = tuple(each for each in cause.follow if each.reason is not Reason.TUNNEL_SILENT)
+    follow = tuple(
+        each for each in cause.follow if each.reason not in (Reason.TUNNEL_SILENT, Reason.AWAITS_CALLER)
+    )
     return replace(cause, follow=follow).concerns
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from http import HTTPStatus
 
 from msgspec import Struct, field
 
@@ -18,6 +17,7 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.confirmation import Confirmations
 from gitmesh.core.model.declaration_outline import BackupOutline
+from gitmesh.core.model.front_page import CallResult
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_check import ImageFinding
@@ -116,6 +116,10 @@ class NodeStatus(Struct, frozen=True):
     """The assignments of which the node reports that it has no part."""
     confirmed: Confirmations | None = None
     """What the node confirms about the deployed revisions, or None if it or the deployment is old."""
+    calls: Mapping[str, Mapping[str, CallResult]] = field(default_factory=dict)
+    """What each caller's front page has shown about the copies that it calls."""
+    uncertified: Mapping[str, Sequence[ConfigOutcome]] = field(default_factory=dict)
+    """The approvals in which the node's edge lacked a certificate, by service."""
     outdated: Collection[str] = ()
     """The copies on which it reported with an earlier revision or earlier secrets."""
     lists_copies: bool = True
@@ -270,17 +274,6 @@ class MeshStatus(Struct, frozen=True):
     """The continuous backup of every database server in the mesh, even in a status of selected services."""
     is_old: bool = False
     """Whether the mesh or its deployment needs `gitmesh upgrade`."""
-
-    def has_served(self, id_: str) -> bool:
-        """Return whether a front page that its node requests worked in its last healthy configuration.
-
-        A maintenance page counts. An old deployment may declare no pages, so that none was requested.
-        """
-        outcomes = (each for node in self.nodes for each in node.outcomes.get(id_, ()))
-        healthy = [each for each in outcomes if each.result is ConfigResult.HEALTHY]
-        if self.is_old or not healthy:
-            return False
-        return healthy[-1].site_status in (None, HTTPStatus.SERVICE_UNAVAILABLE)
 
     def copies_of(self, name: str) -> tuple[str, ...]:
         """Return the copies of a lead, or else only `name`."""

@@ -26,7 +26,7 @@ FINAL_GAPS = (GapKind.RESTORE_ABORTED, GapKind.BACKUP_FAILED)
 """The failures that no later report withdraws."""
 _SUPERSEDING_GAPS = (GapKind.REPLACED, GapKind.RESTORE_CANCELLED)
 _CONCLUSIVE = (SiteAnswer.VERIFIED, SiteAnswer.ERROR)
-"""After any other answer, the node's check decides. Only the node knows whether a 500 is new."""
+"""After any other answer, only the node's own request shows whether the site works."""
 
 
 class ChangeState(StrEnum):
@@ -106,8 +106,6 @@ class ChangeVerdict(Struct, frozen=True):
         if self.expected.names:
             overview = overview.about(self.expected.names)
             causes = [*self.selection.causes, *self.selection.earlier]
-        responded = {id_ for id_, each in self.evidence.probes.items() if each.answer in _CONCLUSIVE}
-        causes = [each for each in causes if _failing_site(each, self.status) not in responded]
         return replace(overview, causes=[*self._site_failures(causes), *causes])
 
     def _site_failures(self, causes: Sequence[Cause]) -> list[Cause]:
@@ -130,7 +128,7 @@ class ChangeVerdict(Struct, frozen=True):
 def judge(expected: Expectation, evidence: Evidence) -> ChangeVerdict:
     """Return whether the expected change is done, waiting, failed or superseded, and why."""
     evidence = _without_later_commits(expected, evidence)
-    selection = _preferring_probes(select(expected, evidence.status, evidence.began), evidence)
+    selection = select(expected, evidence.status, evidence.began)
     # Until a stage is complete, the evidence for the next one may describe the previous version.
     if not (gaps := commit_gaps(expected, evidence)):
         gaps = list(report_gaps(expected, evidence, selection))
@@ -142,19 +140,6 @@ def judge(expected: Expectation, evidence: Evidence) -> ChangeVerdict:
         selection = replace(selection, causes=list(dict.fromkeys((*selection.causes, *of_edges))))
     gaps += held_lead_gaps(gaps, evidence)
     return _decide(ChangeVerdict(ChangeState.WAITING, gaps, selection, expected, evidence))
-
-
-def _preferring_probes(selection: Selection, evidence: Evidence) -> Selection:
-    """Count a node's report of a failing site only if the observer's own request proves nothing."""
-    unproven = {id_ for id_, each in evidence.probes.items() if each.answer not in _CONCLUSIVE}
-    causes = [each for each in selection.causes if _failing_site(each, evidence.status) in (None, *unproven)]
-    return replace(selection, causes=causes)
-
-
-def _failing_site(cause: Cause, status: MeshStatus) -> str | None:
-    """Return the service whose site fails according to its node, if that is the cause."""
-    condition = cause.condition
-    return status.lead_of(condition.subject) if condition.reason is Reason.SITE_FAILING else None
 
 
 def _is_doubted(condition: Condition, sites: Collection[str]) -> bool:

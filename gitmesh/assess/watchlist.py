@@ -10,7 +10,8 @@ from gitmesh.assess.hint import git_node, recover_commands
 from gitmesh.assess.status import STOPPED, MeshStatus
 from gitmesh.core.model.behind_proxy import proxy_ranges
 from gitmesh.core.model.condition import MAIN
-from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.front_page import DEFAULT_FRONT_PAGE, FrontPage
+from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.request_log import can_log_requests
 from gitmesh.core.model.schedule import seconds
@@ -29,6 +30,7 @@ class WatchedSite(Struct, frozen=True):
     has_request_log: bool = False
     replica_addresses: tuple[str, ...] = ()
     """Where the edge's replicas serve HTTPS."""
+    page: FrontPage = DEFAULT_FRONT_PAGE
 
 
 class Watchlist(Struct, frozen=True):
@@ -135,4 +137,6 @@ def _watched_site(url: str, service: str, edge: str, mesh: Mesh) -> WatchedSite:
         replicas = (each for each in assignment.replicas if each in mesh.nodes)
         addresses = [mesh.nodes[each].address for each in (node_of(edge), *replicas)]
     lead, *others = addresses
-    return WatchedSite(url, service, edge, lead, _logs_requests(mesh, edge), replica_addresses=tuple(others))
+    module = mesh.modules.get(module_of(service))
+    page = module.front_page if module else DEFAULT_FRONT_PAGE
+    return WatchedSite(url, service, edge, lead, _logs_requests(mesh, edge), tuple(others), page)

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from gitmesh.core.model.format_versions import FORMAT
+from gitmesh.core.model.format_versions import format_of
 from gitmesh.core.resolve.seats import awaits_root
 from gitmesh.deploy.commit_refusals import hidden_revocations, unsigned_role_moves
 from gitmesh.deploy.content import approved_slice
@@ -19,7 +19,7 @@ from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.deploy.reports import outdated_nodes
 from gitmesh.deploy.revocations import is_new_vault_revoked
 from gitmesh.repo.conversions.old_meshes import MeshFiles, is_maintenance, upgrade_refusal
-from gitmesh.repo.conversions.releases import is_old_format, is_old_mesh, names_old_release
+from gitmesh.repo.conversions.releases import is_old_format, is_old_mesh, names_old_release, predates
 from gitmesh.repo.git.transport import DamagedRepoError, RepoError
 from gitmesh.trust.documents import Root
 from gitmesh.trust.errors import VerificationError
@@ -66,7 +66,11 @@ def find_reader_blocker(origin: Origin, state: RemoteState, files: Mapping[str, 
     """
     if oversized := describe_oversized(files):
         return Blocker(oversized, SHRINK_HINT, refused=True)
-    if not files or state.head is None or not is_old_format(state.head.deploy.formats):
+    if (
+        not files
+        or state.head is None
+        or not predates(state.head.deploy.formats, format_of(state.mesh.gitmesh))
+    ):
         return None
     # A recovery cannot wait, because nodes report anew only once they have its deployment.
     old, new = state.head.trusted.root.roles, state.trusted.root.roles
@@ -86,7 +90,8 @@ def _outdated_nodes_blocker(origin: Origin, state: RemoteState) -> Blocker | Non
     if not behind:
         return None
     clients = ", ".join(f"{node} runs {client}" for node, client in sorted(behind.items()))
-    message = f"this deploy needs gitmesh {FORMAT}, but {clients}; upgrade or pause each listed node"
+    needed = format_of(state.mesh.gitmesh)
+    message = f"this deploy needs gitmesh {needed}, but {clients}; upgrade or pause each listed node"
     # An old mesh's change cannot wait for the whole upgrade, which may need fixes on main.
     nodes = sorted(behind) if names_old_release(state.mesh) else []
     return Blocker(message, " ".join([UPGRADE_COMMAND, *nodes]), refused=True)

@@ -8,7 +8,7 @@ from contextlib import suppress
 from msgspec import DecodeError, Struct, json
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import FORMAT, can_read
+from gitmesh.core.model.format_versions import can_read, format_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.service_outcomes import MAX_OUTCOMES, ConfigResult
 from gitmesh.deploy.remote_state import Origin, RemoteState
@@ -133,8 +133,9 @@ def outdated_nodes(origin: Origin, remote_state: RemoteState) -> dict[str, str]:
         for name, node in remote_state.mesh.nodes.items()
         if node.keys and (node.pause.ends <= origin.now if node.pause else node.state == "active")
     }
+    formats = format_of(remote_state.mesh.gitmesh)
     old = fetch_verified_reports(
-        origin, remote_state, head, epochs, lambda each: not can_read(each.client, FORMAT)
+        origin, remote_state, head, epochs, lambda each: not can_read(each.client, formats)
     )
     return {
         each.node: each.client

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from gitmesh.core.data.receipts import receipts_among
 from gitmesh.core.data.removed_backups import backup_purges
 from gitmesh.core.model.backup import RemovedState
-from gitmesh.core.model.format_versions import FORMAT
+from gitmesh.core.model.format_versions import format_of
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.model.rollout import ModuleRollout
@@ -470,7 +470,7 @@ class Controller(Struct, frozen=True):
             expires=remote_state.time + min(DEPLOY_LIFE, root.limits.deploy_max_age),
             rollout=rollout,
             confirmed=(remote_state.confirmed or None) if _same_record(remote_state, files) else None,
-            formats=head.deploy.formats if head and is_renewal else FORMAT,
+            formats=head.deploy.formats if head and is_renewal else format_of(remote_state.mesh.gitmesh),
         )
         documents = {"approval.json": blob, "deploy.json": sign_document(deploy, [self.key])}
         complete = merge_files(files, remote_state.roots, documents)

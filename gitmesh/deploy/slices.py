@@ -209,8 +209,9 @@ def _recipients_by_secret(declarations: Mapping[str, Declaration]) -> dict[str, 
 def _answer_signers(mesh: Mesh, declaration: Declaration) -> dict[str, Json]:
     """Return the key and epoch of each node whose answers are accepted, excluding revoked nodes (F4)."""
     found: dict[str, Json] = {}
-    for spec in declaration.answers.values():
-        node = mesh.nodes[spec.node]
+    called = (node_of(id_) for spec in declaration.assignments.values() for id_ in spec.called)
+    for name in (*(spec.node for spec in declaration.answers.values()), *called):
+        node = mesh.nodes[name]
         if node.keys is not None and node.state != "revoked":
-            found[spec.node] = {"sign": node.keys.sign, "epoch": node.keys.epoch}
+            found[name] = {"sign": node.keys.sign, "epoch": node.keys.epoch}
     return found

@@ -12,6 +12,7 @@ from msgspec import Struct
 from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.condition import Condition
 from gitmesh.core.model.confirmation import Confirmations
+from gitmesh.core.model.front_page import CallResult
 from gitmesh.core.model.frozen_text import NODE_LEFT, has_verification_code, parse_purged, purged_message
 from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.isolation import BlockedConnection
@@ -477,6 +478,8 @@ class Report(Struct, frozen=True):
     - `replicas`: the replicas that have no job installed or running.
     - `serving`: the assignments with healthy containers behind their ports, if the pull checked them.
     - `confirmed`: the revisions that the node runs and routes.
+    - `calls`: what each caller's front page has shown about the copies that it calls.
+    - `uncertified`: the approvals in which the node's edge lacked a certificate, by service.
     """
 
     KIND: ClassVar[DocumentKind] = DocumentKind.REPORT
@@ -513,6 +516,8 @@ class Report(Struct, frozen=True):
     replicas: tuple[AssignmentId, ...] | None = None
     serving: tuple[AssignmentId, ...] | None = None
     confirmed: Confirmations | None = None
+    calls: Mapping[AssignmentId, Mapping[AssignmentId, CallResult]] | None = None
+    uncertified: Mapping[AssignmentId, tuple[ConfigOutcome, ...]] | None = None
 
     @property
     def has_left(self) -> bool:

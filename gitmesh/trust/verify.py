@@ -18,6 +18,8 @@ from gitmesh.core.contract.values import check_value
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.codec import DecodeError
 from gitmesh.core.model.declaration import AnswersSpec, Declaration
+from gitmesh.core.model.front_page import RUNNING_VERSION
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.network import NETWORK_PATH
 from gitmesh.core.model.record import Record, from_json
@@ -538,6 +540,12 @@ def accept_answers(
         else:
             accepted[to] = dict(fields)
     return accepted, tuple(refusals)
+
+
+def running_versions(answers: Answers) -> dict[str, int]:
+    """Return the versions that the sender states for its own copies."""
+    stated = {id_: each.get(RUNNING_VERSION, {}).get("approval") for id_, each in answers.assignments.items()}
+    return {id_: each for id_, each in stated.items() if type(each) is int and node_of(id_) == answers.node}
 
 
 def _contract_violations(spec: AnswersSpec, fields: Mapping[str, Json]) -> Iterator[str]:

@@ -62,7 +62,7 @@ def test_all_confirmations_make_a_service_live():
     [
         (confirmed(None), {}, GapKind.NOT_RUNNING),
         (confirmed(CopyState.TRIED), {}, GapKind.NOT_RUNNING),
-        (confirmed(CopyState.UNANSWERED), {}, GapKind.STEP),
+        (confirmed(CopyState.UNANSWERED), {}, GapKind.NOT_RUNNING),
         (confirmed(routes={}), {}, GapKind.EDGE_DOWN),
         (confirmed(lists_copies=False), {"copies": ["old@athens"]}, GapKind.NOT_REMOVED),
     ],

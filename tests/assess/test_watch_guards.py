@@ -36,6 +36,7 @@ def watchlist(*nodes, uses=(), forge=None, **fields):
         nodes={name: Mock(address=name) for name in ("athens", "sparta", "delphi")},
         assignments={SHOP: Mock(id=SHOP, node="athens", holds=["mesh-git"])},
         name="hellas",
+        modules={},
         vault=None,
         backup=BackupSettings("s3:https://s3.example.org/hellas", max_pause="2m"),
         forge=forge,

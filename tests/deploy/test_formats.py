@@ -26,7 +26,7 @@ REPORT = "refs/gitmesh/report/athens"
 
 def announcing_old_format() -> AbstractContextManager[object]:
     """Make the controller sign deployments that name an earlier format."""
-    return mock.patch("gitmesh.deploy.run.FORMAT", "0.6.0")
+    return mock.patch("gitmesh.deploy.run.format_of", return_value="0.6.0")
 
 
 @pytest.fixture

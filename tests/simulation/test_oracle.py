@@ -7,7 +7,8 @@ import pytest
 
 from gitmesh.assets import asset
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.health import Health, HealthState, PageResponse
+from gitmesh.core.model.front_page import PageResponse
+from gitmesh.core.model.health import Health, HealthState
 from gitmesh.host.node.programs import ContainerError
 from tests.simulation.histories import play_history
 from tests.simulation.machines import containers

@@ -90,7 +90,7 @@ module: {self.module}
 requires:
 {requires}containers:
   app:
-    image: docker.io/library/app:1.{self.version}@sha256:{"0" * 64}
+    image: docker.io/library/app:1.{self.version}@sha256:{self.version:064x}
     env:
       APP__DB__HOST: '${{{database}:host}}:${{{database}:port}}'
       APP__DB__NAME: '${{{database}:database}}'

@@ -15,7 +15,7 @@ from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assess.notices import NOTICE_TIMING, TEST_KEY
-from gitmesh.core.model.format_versions import FORMAT
+from gitmesh.core.model.format_versions import FORMAT, PREVIOUS_FORMAT
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.revision import altered_revisions, read_revisions
 from gitmesh.core.model.wal import LogSnapshot
@@ -114,7 +114,7 @@ def test_deploy_is_in_the_formats_of_its_release_and_its_signatures_pass_an_audi
     assert report.payload["client"] == release
     house = ReleasedMesh(world, Addresses(), tmp_path)
     result = json.loads(house.run("audit", "--format=json", expect=(0, 1)))
-    is_current = release == FORMAT
+    is_current = release == PREVIOUS_FORMAT
     assert (result["rebuilt"], result["matches"], house.exit_code == 0) == (is_current,) * 3
     assert result["signed"] and not result["differs"]
 

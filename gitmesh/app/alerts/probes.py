@@ -13,7 +13,6 @@ from collections.abc import Iterator, Mapping
 from concurrent.futures import wait
 from enum import IntEnum
 from functools import cache, partial
-from http import HTTPStatus
 from http.client import HTTPException
 from urllib.parse import urlsplit
 
@@ -124,7 +123,7 @@ def _visit(site: WatchedSite, worst: Approach) -> Visit:
         try:
             context = _context(verified=approach.is_verified)
             code = request_page(
-                host, url.netloc, url.path, context, _REQUEST_SECONDS, agent=PROBE_AGENT
+                host, url.netloc, url.path + site.page.path, context, _REQUEST_SECONDS, agent=PROBE_AGENT
             ).status
         except ssl.SSLCertVerificationError as error:
             whys[approach] = f"its certificate is invalid: {error.verify_message}"
@@ -132,7 +131,7 @@ def _visit(site: WatchedSite, worst: Approach) -> Visit:
         except (OSError, HTTPException, ValueError) as error:
             whys[approach] = _describe_error(error)
         else:
-            is_failed = code >= HTTPStatus.INTERNAL_SERVER_ERROR
+            is_failed = site.page.is_error(code)
             return Visit(approach, SiteFailure(f"HTTP {code}", has_response=True) if is_failed else None)
     # An unverified approach is tried only after a certificate's error, so it may have failed as its twin.
     twin = _VERIFIED_TWINS.get(worst, worst)

@@ -9,11 +9,13 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.images.updates import Lookup, assignment_images
 from gitmesh.app.log import warn
+from gitmesh.app.status.node_status import node_statuses
 from gitmesh.app.status.published import PublishedMesh, fetch_with_reports
 from gitmesh.app.workspace.arguments import require_assignment, require_module
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.assess.report_summary import read_report
 from gitmesh.assess.serving import Serving, serving_version
+from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import repository, tag_of
@@ -24,6 +26,8 @@ from gitmesh.trust.canonical import digest
 from gitmesh.trust.declaration_bytes import read_declaration_index
 from gitmesh.trust.documents import Report
 from gitmesh.trust.errors import VerificationError
+
+_UNANSWERED = (Reason.SITE_FAILING, Reason.BREAKS_CALLER, Reason.AWAITS_CALLER, Reason.AWAITS_CERTIFICATE)
 
 
 def select_for_promotion(
@@ -88,7 +92,18 @@ def _healthy_images(published: PublishedMesh, source: Assignment) -> dict[str, s
         raise RefusedError(
             f"{source.id} does not report its deployed version as healthy: {state}", "gitmesh status"
         )
+    _require_answers(published, source.id)
     return images
+
+
+def _require_answers(published: PublishedMesh, id_: str) -> None:
+    """Refuse a version that passes its health check, but is not known to serve visitors and callers."""
+    nodes = node_statuses(published, published.outlines())
+    conditions = (each for node in nodes for each in node.conditions if each.reason in _UNANSWERED)
+    for each in conditions:
+        if (each.on if each.reason is Reason.AWAITS_CERTIFICATE else each.subject) == id_:
+            problem = safe(f"{each.subject} {each.message}")
+            raise RefusedError(f"{id_} is not known to work: {problem}", "gitmesh status")
 
 
 def _earlier_declaration(published: PublishedMesh, report: Report, sha256: str) -> Declaration | None:

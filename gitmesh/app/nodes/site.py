@@ -21,13 +21,11 @@ from gitmesh.app.nodes.proxy_setup import edge_url
 from gitmesh.app.remote.access import HERE, Route
 from gitmesh.app.remote.ssh import NO_PROMPTS, gitmesh_words, run_as_root
 from gitmesh.assess.expectation import ExpectedSite, SiteAnswer, SiteProbe
-from gitmesh.core.declare.route_spec import declared_asks
 from gitmesh.core.model.behind_proxy import EDGE_SEAT, PROBE_HEADER, PROBE_OK
-from gitmesh.core.model.health import is_server_error, is_site_broken
+from gitmesh.core.model.front_page import DEFAULT_FRONT_PAGE, FrontPage
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES, normalise_name
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.replicas import assignment_nodes
-from gitmesh.core.resolve.checks.replica_routes import http_check
 from gitmesh.core.resolve.data_copies import ADMIN
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.text.wording import join_with_and
@@ -50,16 +48,13 @@ class Site(Struct, frozen=True):
     """The target for the operator's proxy, if the edge is behind one."""
     replicas: tuple[tuple[str, str], ...] = ()
     """The node and address of each of the edge's replicas."""
-    defers_to_node: bool = False
-    """Whether only its node judges the service's own errors: it has a health path, or is not plain HTTP."""
-    has_served: bool = False
-    """Whether its node reports that the front page has worked."""
+    page: FrontPage = DEFAULT_FRONT_PAGE
 
     @classmethod
     def of(cls, resolution: Resolution, id_: str) -> Site | None:
         """Return the site of the assignment's `web` route or its first route, or None without routes."""
         assignment = resolution.mesh.assignments[id_]
-        values, containers = assignment.values, resolution.mesh.modules[assignment.module].containers
+        values = assignment.values
         routes = {
             name: each.by
             for (consumer, name), each in resolution.bindings.items()
@@ -70,8 +65,6 @@ class Site(Struct, frozen=True):
         route = "web" if "web" in routes else next(iter(routes))
         nodes = [resolution.mesh.nodes[each] for each in assignment_nodes(resolution.mesh, routes[route])]
         (_, address), *replicas = ((each.name, each.public or each.address) for each in nodes)
-        has_health_path = any(http_check(each).get("path", "/") != "/" for each in containers.values())
-        scheme = declared_asks(resolution.reader, resolution.bindings[id_, route]).get("scheme", "http")
         return cls(
             str(normalise_name(values[f"{route}.name"])),
             routes[route],
@@ -79,7 +72,7 @@ class Site(Struct, frozen=True):
             str(values.get(f"{route}.path", "")),
             edge_url(resolution.mesh) if routes[route] == resolution.holders.get(EDGE_SEAT) else None,
             replicas=tuple(replicas),
-            defers_to_node=has_health_path or scheme != "http",
+            page=resolution.mesh.modules[assignment.module].front_page,
         )
 
     @property
@@ -103,9 +96,8 @@ class Site(Struct, frozen=True):
         local = self.name.endswith(LOCAL_SUFFIXES)
         try:
             host, context = self.address if unresolved else self.name, tls_context(verified=not untrusted)
-            response = request_page(
-                host, self.name, self.path, context, _TIMEOUT_SECONDS, hold=_RESPONSE_SECONDS
-            )
+            path = self.path + self.page.path
+            response = request_page(host, self.name, path, context, _TIMEOUT_SECONDS, hold=_RESPONSE_SECONDS)
         except socket.gaierror:
             if local and not unresolved:
                 return self.visit(untrusted=untrusted, unresolved=True)
@@ -124,14 +116,10 @@ class Site(Struct, frozen=True):
 
     def _interpret(self, response: http.client.HTTPResponse) -> SiteProbe:
         code, mark = response.status, response.headers.get(PROBE_HEADER)
-        is_error = is_server_error(code)
+        is_error = self.page.is_error(code)
         answered = f"{self.url} responds with HTTP {code}"
         if mark == PROBE_OK:
-            has_content = "Content-Type" in response.headers
-            has_worked = self.has_served and not self.defers_to_node
-            is_broken = is_site_broken(code, has_content=has_content, has_worked=has_worked)
-            answer = SiteAnswer.ERROR if is_broken else SiteAnswer.UNAVAILABLE
-            return SiteProbe(answer, answered) if is_error else SiteProbe()
+            return SiteProbe(SiteAnswer.ERROR, answered) if is_error else SiteProbe()
         if mark is not None:
             return SiteProbe(SiteAnswer.REJECTED, f"{self.url} reaches Caddy, which responds: {mark}")
         if self.edge_url:
@@ -196,7 +184,7 @@ def request_page(
     agent: str = "",
     hold: float = 0,
 ) -> http.client.HTTPResponse:
-    """Request the front page of the site `name` and `path` from `host`, and return the closed response.
+    """Request `path` of the site `name` from `host`, and return the closed response.
 
     Each step may take `seconds`, and the response `hold` seconds if that is longer.
     """
@@ -207,7 +195,7 @@ def request_page(
         context.wrap_socket(plain, server_hostname=name) as connection.sock,
     ):
         connection.sock.settimeout(max(seconds, hold))
-        connection.request("GET", f"{path}/", headers=headers)
+        connection.request("GET", path, headers=headers)
         with connection.getresponse() as response:
             return response
 

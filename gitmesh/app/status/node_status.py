@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from gitmesh.app.status.missed_deploys import unanswered_since
 from gitmesh.app.status.missing_inputs import find_missing_inputs
 from gitmesh.app.status.published import PublishedMesh
+from gitmesh.assess.callers import with_caller_results
 from gitmesh.assess.confirmations import only_declared_revisions, with_secret_conditions
 from gitmesh.assess.from_format1 import describe_wait
 from gitmesh.assess.hint import drop_replica_command, lost_node_command
@@ -26,6 +27,7 @@ from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_o
 from gitmesh.core.model.confirmation import Confirmations
 from gitmesh.core.model.declaration_outline import DeclarationOutline
 from gitmesh.core.model.heartbeat import is_staggered
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.replicas import all_copies
 from gitmesh.repo.conversions.releases import is_old_format
@@ -45,7 +47,12 @@ def node_statuses(
     names = sorted({*published.checkout.mesh.nodes, *published.nodes()})
     staggered = _reports_are_staggered(published, declared)
     nodes = [_node_status(name, declared.get(name), published, staggered) for name in names]
-    return with_neighbour_reports(with_provider_reports(nodes), published.now)
+    specs = {id_: spec for each in declared.values() for id_, spec in each.assignments.items()}
+    edges = {node_of(id_) for id_, spec in specs.items() if "route" in spec.provides}
+    nodes = [each if each.node in edges else replace(each, uncertified={}) for each in nodes]
+    approved = published.head.approval.issued
+    judged = with_caller_results(with_provider_reports(nodes), specs, approved, published.now)
+    return with_neighbour_reports(judged, published.now)
 
 
 def _reports_are_staggered(published: PublishedMesh, nodes: Collection[str]) -> bool:

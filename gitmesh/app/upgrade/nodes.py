@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from enum import StrEnum
 
 from msgspec import Struct
@@ -47,6 +47,8 @@ class NodeHealth(Struct, frozen=True):
 
     version: str = ""
     conditions: tuple[Condition, ...] = ()
+    page_errors: Mapping[str, int] = {}
+    """The server error that each front page has answered without failing, by assignment."""
 
 
 class InspectedNode(Struct, frozen=True):
@@ -71,17 +73,22 @@ def fetch_health(checkout: Checkout) -> dict[str, NodeHealth]:
     for status in status_of(published, None).nodes:
         if status.approved:
             report = reports.get(status.node)
-            health[status.node] = NodeHealth(report.client if report else "", tuple(status.conditions))
+            newest = {id_: each[-1] for id_, each in status.outcomes.items() if each}
+            errors = {id_: each.site_status for id_, each in newest.items() if each.site_status}
+            health[status.node] = NodeHealth(
+                report.client if report else "", tuple(status.conditions), errors
+            )
     return health
 
 
-def inspect_node(checkout: Checkout, name: str, health: NodeHealth) -> InspectedNode:
-    """Survey the node over SSH, changing nothing."""
+def inspect_node(checkout: Checkout, name: str, health: NodeHealth, script: str = "") -> InspectedNode:
+    """Survey the node over SSH, changing nothing. The `script` prints further facts."""
     route = route_in(checkout, name)
     extra_facts = (
         # Only `start` writes this file. A repository that was set up manually may have custom hooks.
         f"test -e {SSH_CONFIG} && test -d {bare_repo(checkout.mesh.name)} && echo 'hooks installed'\n"
         f"{UFW_LACKS_IPV6_RULE} && echo 'ufw-ipv6 missing'\n"
+        f"{script}\n"
     )
     try:
         survey = Survey.of(route, extra_facts)

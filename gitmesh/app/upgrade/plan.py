@@ -18,6 +18,7 @@ from gitmesh.app.publish.base import update_main
 from gitmesh.app.publish.publisher import MeshChange, require_separable
 from gitmesh.app.remote.access import require_real_mesh
 from gitmesh.app.status.query import status_errors
+from gitmesh.app.upgrade.intended_errors import find_intended_errors, page_scripts
 from gitmesh.app.upgrade.nodes import InspectedNode, NodeHealth, Readiness, fetch_health, inspect_node
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
@@ -50,6 +51,8 @@ class UpgradePlan(Struct, frozen=True):
     files: list[str]
     refusals: tuple[Refusal, ...] = ()
     pending: Sequence[str] = ()
+    intended_errors: Mapping[str, int] = {}
+    """The server error that the commit declares for the front page of each of these modules."""
 
     @property
     def has_changes(self) -> bool:
@@ -84,7 +87,7 @@ def plan_upgrade(
     changes: dict[str, bytes | None] = {}
     refusals: tuple[Refusal, ...] = ()
     if not names:
-        changes, refusals = release_changes(checkout)
+        changes, refusals = release_changes(checkout, {})
         if base:  # refuse uncommitted edits before any node changes
             require_separable(base, MeshChange(COMMIT_TITLE, changes))
     for name in names:
@@ -98,18 +101,23 @@ def plan_upgrade(
 
     with status_errors(repo):
         health_by_node = fetch_health(checkout)
-    nodes = []
+    nodes, scripts = [], {} if names or refusals else page_scripts(checkout)
     for name in _upgrade_order(checkout):
         if names and name not in names:
             continue
         on_progress(f"inspecting {name}")
         health = health_by_node.get(name, NodeHealth())
-        nodes.append(inspect_node(checkout, name, health))
+        nodes.append(inspect_node(checkout, name, health, scripts.get(name, "")))
         for each in health.conditions:
             if each.severity.needs_attention:
                 warn(safe(f"warning: existing problem: {each.subject} {each.message}"))
     pending = [] if names or refusals else _pending_services(checkout, health_by_node)
-    return UpgradePlan(checkout, nodes, not names, sorted(changes), refusals=refusals, pending=pending)
+    errors = {} if names or refusals else find_intended_errors(checkout, nodes, health_by_node)
+    if errors:
+        changes, refusals = release_changes(checkout, errors)
+        if base:
+            require_separable(base, MeshChange(COMMIT_TITLE, changes))
+    return UpgradePlan(checkout, nodes, not names, sorted(changes), refusals, pending, errors)
 
 
 def _pending_services(main: Checkout, health_by_node: Mapping[str, NodeHealth]) -> list[str]:
@@ -134,12 +142,14 @@ def open_main(clone: OperatorClone, revision: str) -> Checkout:
     return checkout
 
 
-def release_changes(main: Checkout) -> tuple[dict[str, bytes | None], tuple[Refusal, ...]]:
+def release_changes(
+    main: Checkout, intended_errors: Mapping[str, int]
+) -> tuple[dict[str, bytes | None], tuple[Refusal, ...]]:
     """Return the edits that select this version in mesh.yaml and CI, or else the refusals that prevent them.
 
     Raises `RefusedError` if main cannot deploy in its present format either.
     """
-    changes = upgrade_changes(main)
+    changes = upgrade_changes(main, intended_errors)
     # The second stage finds what would block every deployment after the upgrade's own.
     refusals = check_stages(main, lambda each: each.preview(changes), lambda each: each)
     if not refusals:

@@ -97,7 +97,7 @@ def _publish_commit(plan: UpgradePlan, on_progress: Callable[[str], None]) -> Pu
     if unready := sorted(added | (members & outdated)):
         raise CommandError(f"{join_with_and(unready)} changed during the upgrade", "gitmesh upgrade")
 
-    changes, refusals = release_changes(main)
+    changes, refusals = release_changes(main, plan.intended_errors)
     if refusals:
         raise CommandError("main changed during the upgrade, and now needs fixes", "gitmesh upgrade")
     if changes:

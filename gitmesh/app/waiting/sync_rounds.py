@@ -114,7 +114,7 @@ class _Observer(Struct):
         evidence = self._with_awaited(evidence, verdict, finished)
         verdict = judge(self.expected, evidence)
         if due := verdict.gaps_of(GapKind.SITE_UNPROBED):
-            evidence = replace(evidence, probes=self._probe([each.subject for each in due], verdict.status))
+            evidence = replace(evidence, probes=self._probe([each.subject for each in due]))
             verdict = judge(self.expected, evidence)
             for id_ in verdict.unverified:  # only its node can tell whether the edge is up
                 self.affected.update(map(node_of, verdict.status.copies_of(self.expected.sites[id_].edge)))
@@ -122,13 +122,9 @@ class _Observer(Struct):
             verdict = judge(self.expected, self._with_awaited(evidence, verdict, finished))
         return verdict
 
-    def _probe(self, ids: Collection[str], status: MeshStatus) -> dict[str, SiteProbe]:
+    def _probe(self, ids: Collection[str]) -> dict[str, SiteProbe]:
         """Request the sites. Without a route to them, each round would otherwise last a whole timeout."""
-        sites = {
-            id_: replace(self.polling.sites[id_], has_served=status.has_served(id_))
-            for id_ in ids
-            if id_ not in self._timeouts
-        }
+        sites = {id_: self.polling.sites[id_] for id_ in ids if id_ not in self._timeouts}
         if urls := [each.url for each in sites.values()]:
             self.on_waiting(f"requesting {urls[0]}" + f" (and {len(urls) - 1} more)" * (len(urls) > 1))
         probes = {id_: self._timeouts[id_] for id_ in ids if id_ not in sites} | visit_sites(sites)

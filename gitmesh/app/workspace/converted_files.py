@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError
@@ -17,10 +18,11 @@ from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import UneditableError, add, put
 
 
-def upgrade_changes(main: Checkout) -> dict[str, bytes | None]:
+def upgrade_changes(main: Checkout, intended_errors: Mapping[str, int] = {}) -> dict[str, bytes | None]:
     """Return the edits that select this release, and record what is already deployed. Raises CommandError."""
     changes = convert_files(main)
     changes |= _host_job_grants(main, changes)
+    changes |= _front_page_statuses(main, changes, intended_errors)
     if main.mesh.gitmesh != __version__:
         changes |= _edit_file(main.files, "mesh.yaml", lambda blob: put(blob, ["gitmesh"], __version__))
     return main.differing(changes)
@@ -46,6 +48,19 @@ def _host_job_grants(main: Checkout, converted: Mapping[str, bytes]) -> dict[str
         running = deployed.modules.get(each.module) if deployed and each.id in deployed.assignments else None
         if (running and host_jobs(running)) or has_bundled_host_jobs(main, main.mesh.modules[each.module]):
             changes |= _edit_file(files, each.at.file, lambda blob: add(blob, "grants", HOST_JOB))
+    return changes
+
+
+def _front_page_statuses(
+    main: Checkout, converted: Mapping[str, bytes], statuses: Mapping[str, int]
+) -> dict[str, bytes]:
+    """Return the module files that declare these server errors. A vendored module gets an override."""
+    changes: dict[str, bytes] = {}
+    for name in sorted(statuses.keys() & main.mesh.modules.keys()):
+        path = main.mesh.modules[name].at.file
+        path = f"modules/{name}/{OVERRIDE}" if catalogue_of(path) else path
+        declare = partial(put, keys=["front-page", "status"], value=statuses[name])
+        changes |= _edit_file({path: b"", **main.files, **converted}, path, declare)
     return changes
 
 

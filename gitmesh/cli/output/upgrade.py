@@ -39,6 +39,10 @@ def describe_plan(plan: UpgradePlan) -> Iterator[str]:
         yield from render(plan.refusals, plan.checkout.files, colour=False, effect=effect).splitlines()
     if plan.files:
         yield f"Once all nodes are ready, commit {join_with_and(plan.files)}."
+    if plan.intended_errors:
+        yield "These front pages answer a server error, which that commit declares as intended:"
+        yield from (f"  {module}: front-page.status: {each}" for module, each in plan.intended_errors.items())
+        yield "If one of them is broken, fix it first. Otherwise, its error would never count as a failure."
     if plan.pending:
         yield "These services have changes that are not deployed yet, which the deployment can restart:"
         yield from (f"  {id_}" for id_ in plan.pending)
@@ -103,6 +107,7 @@ def as_json(plan: UpgradePlan, result: UpgradeResult) -> dict[str, object]:
         "nodes": nodes,
         "files": plan.files,
         "pending": list(plan.pending),
+        "intended_errors": dict(plan.intended_errors),
         "refusals": refused_result(plan.refusals, plan.checkout.files)["refusals"],
         "pull_request": to_builtins(result.pull_request),
     }

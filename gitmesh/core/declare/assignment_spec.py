@@ -12,12 +12,12 @@ from gitmesh.core.contract.compatibility import connection_aliases
 from gitmesh.core.declare.container_spec import ContainerSpecBuilder
 from gitmesh.core.declare.data_spec import build_directory_specs, last_data_providers
 from gitmesh.core.declare.destinations import consumer_destinations
+from gitmesh.core.declare.page_spec import with_pages
 from gitmesh.core.declare.provision_spec import build_provision_spec
 from gitmesh.core.declare.route_spec import (
     PortGuards,
     declared_asks,
     health_hosts,
-    site_spec,
 )
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.declaration import (
@@ -27,7 +27,7 @@ from gitmesh.core.model.declaration import (
     FillableText,
     JobSpec,
 )
-from gitmesh.core.model.http_service import HTTP_SERVICE, provision_of
+from gitmesh.core.model.http_service import HTTP_SERVICE, is_service_contract, provision_of
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.isolation import Destination
 from gitmesh.core.model.lead_alias import NO_ALIAS, LeadAlias
@@ -110,7 +110,7 @@ def build_assignment_spec(
     provisions = module.provides
     if (assignment.id, HTTP_SERVICE) in clients and (called := provision_of(mesh, assignment, HTTP_SERVICE)):
         provisions = {**provisions, HTTP_SERVICE: called}
-    return AssignmentSpec(
+    spec = AssignmentSpec(
         as_=identity_of(assignment, None),
         directories=build_directory_specs(
             own_bindings, module, resolution.record, assignment.id, links.revoked
@@ -147,8 +147,11 @@ def build_assignment_spec(
         stopped=assignment.stopped,
         disposable=assignment.disposable is not None,
         health_hosts=health_hosts(resolution.reader, own_bindings, containers),
-        site=site_spec(resolution.reader, own_bindings, containers),
     )
+    callers = (
+        clients.get((assignment.id, HTTP_SERVICE), ()) if is_service_contract(mesh, HTTP_SERVICE) else ()
+    )
+    return with_pages(spec, resolution.reader, assignment, own_bindings, callers)
 
 
 def _merge_job_mounts(

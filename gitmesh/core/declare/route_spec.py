@@ -8,11 +8,10 @@ from msgspec import to_builtins
 
 from gitmesh.core.definition.reads import tree_references
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY, CONTAINER_PORT, HTTP, is_on_loopback, proxy_ranges
-from gitmesh.core.model.declaration import ContainerSpec, GuardSpec, SecretHole, SiteSpec, TextWithHoles
+from gitmesh.core.model.declaration import ContainerSpec, GuardSpec, SecretHole, TextWithHoles
 from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE
 from gitmesh.core.model.exclusive_database import EXCLUSIVE
 from gitmesh.core.model.health_hosts import routed_host
-from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.http_service import provision_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.isolation import Destination
@@ -87,26 +86,6 @@ def health_hosts(
         if host := routed_host(container, (declared_asks(reader, each) for each in routes)):
             found[name] = host
     return found
-
-
-def site_spec(
-    reader: FieldReader, bindings: Iterable[Binding], containers: Mapping[str, ContainerSpec]
-) -> SiteSpec | None:
-    """Return the front page of the `web` route or the first one, if a container serves it in plain HTTP."""
-    routes = {each.requirement.name: each for each in bindings if each.contract.name == "route"}
-    if not routes:
-        return None
-    route = routes.get("web") or next(iter(routes.values()))
-    asks, options = declared_asks(reader, route), route_options(reader, route)
-    # A mesh's own `route` contract may define these asks differently.
-    if asks.get("scheme", "http") != "http" or not isinstance(asks.get("name"), str):
-        return None
-    prefix = "" if options.get("strip-path") else options.get("path", "")
-    for name, container in containers.items():
-        for each in container.publish:
-            if each.protocol == "tcp" and str(asks.get("upstream")).endswith(f":{each.port}"):
-                return SiteSpec(name, each.listens, canonical_hostname(asks["name"]), f"{prefix}/")
-    return None
 
 
 def certificate_files(reader: FieldReader, routes: Iterable[Binding]) -> dict[str, TextWithHoles]:

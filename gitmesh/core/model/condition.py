@@ -79,6 +79,7 @@ class Reason(StrEnum):
     BACKEND_DOWN = "backend-down"
     NODE_UNREACHABLE = "node-unreachable"
     PORT_UNREACHABLE = "port-unreachable"
+    BREAKS_CALLER = "breaks-caller"
     SITE_FAILING = "site-failing"
     TRANSFERRING = "transferring"
     AWAITS_TAKE_OVER = "awaits-take-over"
@@ -88,6 +89,7 @@ class Reason(StrEnum):
     AWAITS_JOB = "awaits-job"
     AWAITS_BACKEND = "awaits-backend"
     AWAITS_CERTIFICATE = "awaits-certificate"
+    AWAITS_CALLER = "awaits-caller"
     AWAITS_PROVIDER = "awaits-provider"
     AWAITS_VAULT = "awaits-vault"
     ROLLOUT_STOPPED = "rollout-stopped"
@@ -173,6 +175,7 @@ TRAITS: Mapping[Reason, Trait] = {
         Trait.NODE_ABSENT | Trait.UNREACHABLE | Trait.DISCONNECTED | Trait.STILL_RUNS | Trait.OF_REVOKED_NODE
     ),
     Reason.PORT_UNREACHABLE: Trait.UNREACHABLE | Trait.SEEN_FROM_OUTSIDE | Trait.STILL_RUNS,
+    Reason.BREAKS_CALLER: Trait.STILL_RUNS | Trait.OF_OWN_VERSION,
     Reason.SITE_FAILING: Trait.STILL_RUNS | Trait.OF_OWN_VERSION,
     Reason.TRANSFERRING: Trait.FAILS_CONSUMERS | Trait.DEPLOYING | Trait.NEEDS_NO_PULL | Trait.TRANSFER,
     Reason.AWAITS_TAKE_OVER: Trait.FAILS_CONSUMERS | Trait.BACKGROUND | Trait.DEPLOYING | Trait.NEEDS_NO_PULL,
@@ -188,6 +191,7 @@ TRAITS: Mapping[Reason, Trait] = {
     Reason.AWAITS_CERTIFICATE: (
         Trait.SEEN_FROM_OUTSIDE | Trait.STILL_RUNS | Trait.SPARES_SITES | Trait.DEPLOYING
     ),
+    Reason.AWAITS_CALLER: Trait.STILL_RUNS | Trait.SPARES_SITES,
     Reason.AWAITS_PROVIDER: (
         Trait.FAILS_CONSUMERS | Trait.DEPLOYING | Trait.BEFORE_START | Trait.ONLY_DELAYS | Trait.AWAITS_MAIL
         | Trait.NEEDS_VAULT
@@ -217,7 +221,7 @@ TRAITS: Mapping[Reason, Trait] = {
 # fmt: on
 
 SITE_GRACE_SECONDS = 60
-"""How long a changed site may fail. A service without a health check is reported before it is ready."""
+"""How long a front page may fail. A service without a health check is reported before it is ready."""
 _NUMBER = re.compile(r"0x[0-9a-f]+|[0-9]+")
 _ONE_PULL_SECONDS = 30
 """Longer than a restart but shorter than the pull interval, so failure takes two bad pulls."""
@@ -242,9 +246,10 @@ _GRACE_PERIODS: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.BACKEND_DOWN: (_ONE_PULL_SECONDS, Severity.FAILED),
     Reason.NODE_UNREACHABLE: (_ONE_PULL_SECONDS, Severity.FAILED),
     Reason.PORT_UNREACHABLE: (_ONE_PULL_SECONDS, Severity.FAILED),
-    Reason.SITE_FAILING: (SITE_GRACE_SECONDS, Severity.FAILED),
+    Reason.SITE_FAILING: (None, Severity.WAITING),  # only another request can make it a failure
     Reason.AWAITS_CERTIFICATE: (50, Severity.OVERDUE),  # issuing normally takes seconds
     Reason.AWAITS_BACKEND: (_SEVERAL_PULLS_SECONDS, Severity.OVERDUE),
+    Reason.AWAITS_CALLER: (_SEVERAL_PULLS_SECONDS, Severity.OVERDUE),
     Reason.AWAITS_PROVIDER: (_SEVERAL_PULLS_SECONDS, Severity.OVERDUE),
     Reason.AWAITS_VAULT: (_SEVERAL_PULLS_SECONDS, Severity.OVERDUE),
     Reason.AWAITS_PULL: (240, Severity.OVERDUE),  # a minute each for the timer, images and starts

@@ -24,7 +24,7 @@ class CopyState(StrEnum):
 class CopyConfirmation(Struct, frozen=True):
     """The `state` of a copy whose declaration has the digest `revision`, with these versions of `secrets`.
 
-    `site_status` is a server error that the front page may intend, such as a maintenance page's.
+    `site_status` is the server error that the front page answers on purpose.
     """
 
     revision: str

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.alerts import is_alerts_command
 from gitmesh.core.model.backup import BackupSpec
 from gitmesh.core.model.codec import DecodeError
+from gitmesh.core.model.front_page import DEFAULT_FRONT_PAGE, FrontPage
 from gitmesh.core.model.heartbeat import TIMER_SECONDS
 from gitmesh.core.model.isolation import Destination, Isolation, NodeExposure
 from gitmesh.core.model.lead_alias import NO_ALIAS, LeadAlias
@@ -400,12 +401,13 @@ class ProvisionSpec(Struct, frozen=True):
 
 
 class SiteSpec(Struct, frozen=True):
-    """Where the edge sends a request for a service's front page: `path` at a `container`'s own `port`."""
+    """A front page: `path` at a `container`'s own `port`. `name` is its route's, or empty without one."""
 
     container: str
     port: int
     name: str
     path: str = "/"
+    https: bool = False
 
 
 class AssignmentSpec(Struct, frozen=True):
@@ -460,9 +462,22 @@ class AssignmentSpec(Struct, frozen=True):
     """Whether a former lead may still run jobs, so that this copy runs none and keeps its version."""
     site: SiteSpec | None = None
     """The page that must respond before a configuration is healthy, gets traffic start-first or rolls on."""
+    more_sites: tuple[SiteSpec, ...] = ()
+    """The same for its other HTTP ports."""
+    front_page: FrontPage = DEFAULT_FRONT_PAGE
+    called: tuple[str, ...] = ()
+    """The copies of the services that it calls. Its pages judge each of their versions."""
+    caller_nodes: tuple[str, ...] = ()
+    """The nodes that must be told which of its versions runs."""
     lead_alias: LeadAlias = NO_ALIAS
     lead_only: tuple[str, ...] = ()
     """The containers that follow the jobs. A replica lists them too, because it may be a former lead."""
+
+    @property
+    def pages(self) -> list[SiteSpec]:
+        """Return the front pages, each with the path that the module declares."""
+        sites = (self.site, *self.more_sites) if self.site else ()
+        return [replace(each, path=each.path.removesuffix("/") + self.front_page.path) for each in sites]
 
     @property
     def destinations(self) -> set[Destination]:
@@ -489,10 +504,14 @@ def without_lead_only(spec: AssignmentSpec) -> AssignmentSpec:
 
 
 def runs_differently(old: AssignmentSpec | None, new: AssignmentSpec | None) -> bool:
-    """Return whether two specs differ in more than the page that is requested for their outcome."""
+    """Return whether two specs differ in more than the pages that decide their outcome."""
     if old is None or new is None:
         return old is not new
-    return replace(old, site=new.site) != new
+    return without_pages(old) != without_pages(new)
+
+
+def without_pages(spec: AssignmentSpec) -> AssignmentSpec:
+    return replace(spec, site=None, more_sites=(), front_page=DEFAULT_FRONT_PAGE, called=(), caller_nodes=())
 
 
 class StampSpec(Struct, frozen=True):

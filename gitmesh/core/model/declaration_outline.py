@@ -30,7 +30,8 @@ class AssignmentOutline(Struct, frozen=True):
     containers: Mapping[str, ContainerOutline] = field(default_factory=dict)
     provides: Mapping[str, ProvisionOutline] = field(default_factory=dict)
     needs: tuple[str, ...] = ()
-    site: Json = None
+    called: tuple[str, ...] = ()
+    stopped: bool = False
     lead_only: tuple[str, ...] = field(default=(), name="lead-only")
     awaits_lead: bool = field(default=False, name="awaits-lead")
 

@@ -1,11 +1,12 @@
-"""Compare releases, and name the only document format that this release writes."""
+"""Compare releases, and name the document format that this release writes."""
 
 from __future__ import annotations
 
 from functools import lru_cache
 
-FORMAT = "0.7.0"
+FORMAT = "0.8.0"
 """The oldest release that can read what this one publishes. Nodes reject documents with unknown keys."""
+PREVIOUS_FORMAT = "0.7.0"
 
 
 @lru_cache
@@ -31,4 +32,9 @@ def awaits_upgrade(named: str | None) -> bool:
 
     They must be able to reproduce its deployments, so new defaults begin with the commit of `upgrade`.
     """
-    return named is None or not can_read(named, "0.8.0")
+    return named is None or not can_read(named, FORMAT)
+
+
+def format_of(named: str | None) -> str:
+    """Return the format of the deployments of a mesh that names this release."""
+    return PREVIOUS_FORMAT if awaits_upgrade(named) else FORMAT

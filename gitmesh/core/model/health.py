@@ -37,9 +37,6 @@ START_RETRY_SECONDS = 15
 """The timeout of a change that cannot start and can be rolled back. It is as long as three restarts, which
 do not happen if an init job fails. One failure is not enough, because a provider may have been restarting."""
 
-SLOW_SITE_SECONDS = 30
-"""The longest time that a pull waits for a front page."""
-
 
 class HealthState(StrEnum):
     """The result of one health check. `none` means that nothing is running that could fail."""
@@ -94,28 +91,6 @@ class HttpCheck(Struct, frozen=True):
     path: str
     https: bool = False
     host: str = ""
-
-
-class PageResponse(Struct, frozen=True):
-    """How a request for a front page ended: with the HTTP `status`, if any, and a `problem` or ""."""
-
-    status: int = 0
-    problem: str = ""
-
-
-def is_server_error(status: int) -> bool:
-    """A service without a front page may not implement the request, so 501 does not count."""
-    return status >= 500 and status != 501
-
-
-def is_site_broken(status: int, *, has_content: bool, has_worked: bool = False) -> bool:
-    """Return whether this response to a request for the front page proves that a site does not work.
-
-    Some APIs always answer 500 there, so a service's own error counts only if the page `has_worked`.
-    """
-    if status == 503:  # a maintenance page has content, unlike Caddy's "no copy is up"
-        return not has_content
-    return status in (502, 504) or (has_worked and is_server_error(status))
 
 
 class TcpCheck(Struct, frozen=True):

@@ -11,6 +11,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.model.backup import BackupSettings
+from gitmesh.core.model.front_page import DEFAULT_FRONT_PAGE, FrontPage
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.preview import Disposable, PreviewSettings
 from gitmesh.core.model.reference import Text
@@ -372,6 +373,7 @@ class Module(Struct, frozen=True, dict=True):
     texts: tuple[ModuleText, ...] = ()
     """Every text value that may contain references, collected once for all checks."""
     admin_user: str | None = None
+    front_page: FrontPage = DEFAULT_FRONT_PAGE
     derived_from: str | None = None
     """The original module, if the loader derived this one for a named instance."""
 

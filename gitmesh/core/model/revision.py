@@ -26,7 +26,16 @@ from gitmesh.core.model.mesh import Json
 
 _TRANSFER_PROGRESS = ("moving", "bring", "ran-as", "stamps", "awaits-lead", "lead-alias")
 _IMAGE_HISTORY = ("upgrade-images", "abandoned-images", "release-images")
-_DERIVED_FROM_REQUESTS = ("needs", "checks", "guards", "health-hosts", "site")
+_DERIVED_FROM_REQUESTS = (
+    "needs",
+    "checks",
+    "guards",
+    "health-hosts",
+    "site",
+    "more-sites",
+    "called",
+    "caller-nodes",
+)
 _NOT_OF_COPY = (*_TRANSFER_PROGRESS, *_IMAGE_HISTORY, *_DERIVED_FROM_REQUESTS)
 """The controller changes these without a commit, or they follow from other keys once a format has them."""
 _NOT_OF_DIRECTORY = ("moving", "lost", "moved", "earlier", "came", "unconfirmed", "left")
@@ -321,10 +330,13 @@ def _read_consumers(blob: bytes) -> list[tuple[str, str, str, Json]]:
     with suppress(*_MALFORMED):
         for contract, provision in msgspec.json.decode(blob).get("provides", {}).items():
             for each in provision.get("consumers", ()):
-                asks = each.get("asks", {}) if contract == "route" else {}
-                hosts = [asks[key] for key in _HOST_ASKS if key in asks]
+                hosts = hosts_of(each.get("asks", {})) if contract == "route" else []
                 found.append((str(each["to"]), request_digest(each), _digest(each.get("serves")), hosts))
     return found
+
+
+def hosts_of(route_asks: Json) -> list[Json]:
+    return [route_asks[key] for key in _HOST_ASKS if key in route_asks]
 
 
 def own_spec(spec: Json) -> Json:

@@ -30,8 +30,8 @@ class ConfigOutcome(Struct, frozen=True):
     """The `result` of a configuration that the node saw in the approvals numbered `first` to `last`.
 
     `since` is the Unix time of the result, and `reason` explains a failure. While an earlier version runs in
-    place of the newest configuration, `serving` has the image tags of that version. `site_status` is a
-    server error that the front page may intend, such as a maintenance page's.
+    place of the newest configuration, `serving` has the image tags of that version. `site_status` is the
+    server error that the front page answers on purpose.
     """
 
     first: int

@@ -25,6 +25,7 @@ from gitmesh.core.model.declaration import (
     Hole,
     LoginHole,
     SecretHole,
+    without_pages,
 )
 from gitmesh.core.model.image_versions import shown_image
 from gitmesh.core.model.literal_text import label_false_holes
@@ -58,9 +59,9 @@ def assignment_facts(spec: AssignmentSpec) -> Iterator[Fact]:
         part = f"{name} on the machine itself" if job.where == "host" else name
         yield from _container_facts(part, job.spec)
         yield from leaf_facts(encode(job), part, ("spec",))
-    # Start-up dependencies, credential checks, the release history and the probed page confer no privilege.
+    # Start-up dependencies, credential checks, the release history and the probed pages confer no privilege.
     rest = replace(
-        spec, directories={}, containers={}, jobs={}, needs=(), checks={}, release_images=(), site=None
+        without_pages(spec), directories={}, containers={}, jobs={}, needs=(), checks={}, release_images=()
     )
     yield from leaf_facts(encode(rest), "")
 

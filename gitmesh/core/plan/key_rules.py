@@ -440,6 +440,10 @@ _RUN: Table = {
 
 MODULE: Table = {
     **_keys("module about admin-user seats restart-on derived-from"),
+    "front-page": {
+        **_keys("path"),
+        "status": _risk(_AVAILABILITY, lambda _, new: bool(new), "that server error will count as an answer"),
+    },
     "exceptions": _judged(RiskKind.EXCEPTION_ADDED),
     "unused": {"*": _risk(_AVAILABILITY, _added, "a hard-coded value will not be refused")},
     "requires": {

@@ -22,7 +22,7 @@ from gitmesh.core.data.unassigned import (
     resume_entry,
     with_unassigned,
 )
-from gitmesh.core.model.format_versions import FORMAT
+from gitmesh.core.model.format_versions import format_of
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.mesh import PRODUCTION, Mesh, ProviderKind
 from gitmesh.core.model.record import AssignmentRecord, FixedSecret, Record, Resource
@@ -180,7 +180,7 @@ def _track_data(
         holders=recorded_holders(before.holders, holders),
         dropped=used_allowances(mesh, before),
         gitmesh=mesh.gitmesh,
-        formats=FORMAT,
+        formats=format_of(mesh.gitmesh),
         renamed=renamed_nodes(mesh),
     )
     decided = decide_transfers(mesh, stored, before, with_replacements(mesh, before, current))

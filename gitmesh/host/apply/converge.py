@@ -326,6 +326,7 @@ class _Convergence:
             stopped=stopped,
             unhealthy=unhealthy | {id_: unjudged.unhealthy(id_) for id_ in sorted(unjudged.down & deferred)},
             serving=frozenset(checkup.able_to_serve(restarts) | unjudged.able_to_serve(restarts)) - stopped,
+            versions={id_: each.serving[id_] for each in (checkup, unjudged) for id_ in each.samples},
             paused=self._paused,
             rejected_output=self._rejected_output,
             may_start_alone=frozenset(filter(self._may_start_alone, self._newest.assignments)),

@@ -11,12 +11,10 @@ from msgspec.structs import replace
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.failed_run import NO_OUTPUT
 from gitmesh.core.model.health import (
-    SLOW_SITE_SECONDS,
     START_RETRY_SECONDS,
     Health,
     HealthSample,
     HealthState,
-    PageResponse,
     health_timeout,
 )
 from gitmesh.core.model.restarts import ContainerRestarts, are_recent, keeps_restarting, may_keep_restarting
@@ -72,22 +70,6 @@ def _container_health(
         return runtime.health(filled, container)
     except (ContainerError, OSError) as error:
         return Health(HealthState.UNHEALTHY, error_reason(error), Reason.UNHEALTHY)
-
-
-def sample_sites(runtime: Runtime, runs: Collection[FilledAssignment]) -> dict[str, PageResponse | None]:
-    """Request the front pages in parallel. Return each assignment's response, or None without one."""
-
-    def request(filled: FilledAssignment) -> tuple[str, PageResponse | None]:
-        site = filled.spec.site
-        try:
-            return filled.id, runtime.request_site(
-                filled, site, SLOW_SITE_SECONDS
-            ) if site else PageResponse()
-        except (ContainerError, OSError):  # a broken runtime says nothing about the site
-            return filled.id, None
-
-    with ThreadPoolExecutor(MAX_PARALLEL_PROBES) as pool:
-        return dict(pool.map(request, runs))
 
 
 def with_early_failure(runtime: Runtime, filled: FilledAssignment, sample: HealthSample) -> HealthSample:

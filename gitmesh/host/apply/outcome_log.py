@@ -4,36 +4,32 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.model import codec
-from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
+from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.confirmation import CopyState
 from gitmesh.core.model.declaration import AssignmentSpec, secrets_read
-from gitmesh.core.model.failed_run import FailedRun
+from gitmesh.core.model.front_page import DEFAULT_FRONT_PAGE, PageWatch
 from gitmesh.core.model.frozen_text import SECRET_PART
-from gitmesh.core.model.health import AssignmentHealth, PageResponse, is_server_error, is_site_broken
+from gitmesh.core.model.health import AssignmentHealth
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.revision import ConsumerFiles, copy_digest, read_consumer_files
 from gitmesh.core.model.service_outcomes import MAX_OUTCOMES, ConfigOutcome, ConfigResult, failure_reason
 from gitmesh.fsops import RootDir
-from gitmesh.host.apply.health import sample_sites
 from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.apply.versions import has_renamed_secret, has_rotated_secret
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.home import HOME
-from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import AppliedAssignment, RunHistory, StateStore
-from gitmesh.host.runtimes.base import Runtime
-from gitmesh.host.runtimes.slots import in_slots
+from gitmesh.repo.conversions.deployments import without_page_state
 
 _OUTCOMES = f"{HOME}/outcomes.json"
 _MAX_DEPARTED = 10
 """The number of moved or removed services whose outcomes stay in the report."""
-_SLOW_SITE_REST_SECONDS = 600
 _STOPPED = "stopped"
 _NOT_REQUESTED = "it has not been requested"
 
@@ -54,35 +50,31 @@ class _LoggedConfig(Struct, frozen=True):
     """The page that was requested with those secrets, or `_STOPPED`."""
     site_problem: str = ""
     """Why its site is not known to have served. It causes no rollback or restart."""
-    site_failing_since: int = 0
     has_site_failed: bool = False
-    """Whether the site's problem has outlasted its grace period."""
-    site_unanswered_at: int = 0
-    """When a request last ended without an answer, which is neither a success nor a failure."""
-    served_path: str = ""
-    """The path of its front page, once that has answered without a server error, here or earlier.
-
-    Each configuration repeats it, because the oldest ones are dropped.
-    """
+    """Whether its site keeps failing. If it has served, that is an outage, which its history omits."""
     consumer_files: ConsumerFiles | None = None
     """Only in the newest configuration, and None if an earlier release has logged it."""
 
     @property
     def reported(self) -> ConfigOutcome:
         """Return the outcome for the report, where a passing health check alone is not `healthy`."""
-        if not (self.site_problem and self.outcome.result is ConfigResult.HEALTHY):
+        if self.outcome.result is not ConfigResult.HEALTHY:
             return self.outcome
         if self.has_site_failed:
             return replace(self.outcome, result=ConfigResult.FAILED, reason=Reason.SITE_FAILING)
-        return replace(self.outcome, result=ConfigResult.UNKNOWN)
+        return replace(self.outcome, result=ConfigResult.UNKNOWN) if self.site_problem else self.outcome
 
-    @property
-    def state(self) -> tuple[CopyState, int | None]:
-        """Return what the node can confirm while this configuration is healthy, with the `site_status`."""
-        if self.site_problem:
-            return CopyState.UNANSWERED, None
-        has_answered = self.outcome.site_status or (self.served_path and self.site.endswith(self.served_path))
-        return CopyState.ANSWERED if has_answered else CopyState.RUNNING, self.outcome.site_status
+    def with_pages(self, watch: PageWatch) -> _LoggedConfig:
+        if watch.problem:
+            problem = self.site_problem and watch.problem
+            return replace(self, site_problem=problem, has_site_failed=watch.has_failed)
+        intended = watch.status if DEFAULT_FRONT_PAGE.is_error(watch.status) else None
+        return replace(
+            self, outcome=replace(self.outcome, site_status=intended), site_problem="", has_site_failed=False
+        )
+
+    def without_outage(self) -> _LoggedConfig:
+        return self if self.site_problem else replace(self, has_site_failed=False)
 
     def with_result(self, result: ConfigResult, now: int, reason: Reason | None = None) -> _LoggedConfig:
         if self.is_stable or self.outcome.result is result:
@@ -117,9 +109,12 @@ def may_apply_stop_first(root: RootDir, version: FilledAssignment, applied: Appl
     return any(each.outcome.result is ConfigResult.HEALTHY for each in same)
 
 
-def has_served(root: RootDir, id_: str) -> bool:
-    """Return whether the assignment's front page has worked on this node in any configuration."""
-    return any(each.served_path for each in _load(root).get(module_of(id_), ()))
+class WorkingCopy(Struct, frozen=True):
+    """The `state` of a copy whose newest version is healthy, and the number of that `version`."""
+
+    state: CopyState
+    site_status: int | None
+    version: int
 
 
 def record_outcomes(
@@ -127,23 +122,23 @@ def record_outcomes(
     filled: FilledDeclaration,
     summary: ApplySummary,
     conditions: Collection[Condition],
-    runtime: Runtime,
+    watch_pages: Callable[[Collection[str]], Mapping[str, PageWatch]],
     *,
     approval: int,
     now: int,
     knows_sites: bool = True,
+    judges_only_changes: bool = False,
     outdated_secrets: Collection[str] = (),
-) -> tuple[list[Condition], dict[str, tuple[CopyState, int | None]]]:
+) -> dict[str, WorkingCopy]:
     """Record a pull's results for the services of the numbered `approval`. Raises OSError.
 
-    Return a condition for each healthy service whose site has only returned errors. It is not redacted.
-    Also return the state and `site_status` of each service whose newest version passes its health check.
+    `watch_pages` is given the services to skip: if the node `judges_only_changes`, those that have served.
     """
     state, before, after = StateStore(root), _load(root), {}
     histories, bundle = state.run_histories(), state.accepted_name()
-    working, due = [], []
+    working = []
     for id_ in filled.declared | filled.stopped.keys():
-        log = [each.with_serving(None) for each in before.get(module_of(id_), ())]
+        log = [each.with_serving(None).without_outage() for each in before.get(module_of(id_), ())]
         version = filled.assignments.get(id_)
         if log and version and id_ in summary.outdated_tags:
             log[-1] = _ended_if_displaced(log[-1], version.digest, approval)
@@ -161,76 +156,30 @@ def record_outcomes(
                 if secrets_read(version.spec).isdisjoint(outdated_secrets):
                     log[-1] = replace(log[-1], outcome=replace(log[-1].outcome, with_secrets=approval))
                 working.append(id_)
-                if version.spec.site and _is_request_due(log[-1], now):
-                    due.append(id_)
         if log:
             after[module_of(id_)] = tuple(log[-MAX_OUTCOMES:])
-    failing: list[Condition] = []
-    serving = _serving_versions(state, filled, due)
-    for id_, response in (sample_sites(runtime, serving.values()) if serving else {}).items():
+    unserved = {id_ for id_ in working if after[module_of(id_)][-1].site_problem}
+    exempt = filled.declared - unserved if judges_only_changes else frozenset()
+    watches, copies = watch_pages(exempt), {}
+    for id_ in working:
         *earlier, last = after[module_of(id_)]
-        if response is None:  # a slow service may have refused connections while it started
-            last = replace(last, site_unanswered_at=now, site_failing_since=0, has_site_failed=False)
-            after[module_of(id_)] = (*earlier, last)
-            continue
-        site = serving[id_].spec.site
-        last = _with_response(last, earlier, site.path if site else "", response)
-        problem = last.site_problem
-        since = min(last.site_failing_since or now, now) if problem else 0
-        message = f"has not served its site since it changed: {problem}"
-        condition = escalate_overdue(Condition(id_, Reason.SITE_FAILING, message, since=since), now)
-        has_failed = condition.severity is Severity.FAILED
-        last = replace(last, site_failing_since=since, has_site_failed=has_failed)
+        if watch := watches.get(id_):
+            last = last.with_pages(watch)
         after[module_of(id_)] = (*earlier, last)
-        if problem:
-            failing.append(replace(condition, run=_site_run(runtime, serving[id_])))
+        copy_state = _copy_state(watch, filled.assignments[id_].spec, is_exempt=id_ in exempt)
+        copies[id_] = WorkingCopy(copy_state, last.outcome.site_status, last.outcome.first)
     after |= _departed_logs(before, after)
     if after != before:
         root.write(_OUTCOMES, json.dumps(codec.encode(_OutcomeLog(after)), sort_keys=True).encode(), 0o600)
-    return failing, {id_: after[module_of(id_)][-1].state for id_ in working}
+    return copies
 
 
-def _with_response(
-    config: _LoggedConfig, earlier: Iterable[_LoggedConfig], path: str, response: PageResponse
-) -> _LoggedConfig:
-    """Record a response at `path`. A problem changes nothing once the outcome is `healthy`."""
-    status, problem = response.status, response.problem
-    has_worked = any(each.served_path == path for each in (*earlier, config))
-    if not problem and is_site_broken(status, has_content=True, has_worked=has_worked):
-        problem = f"HTTP {status} at {path}, which worked before"
-    if problem and not config.site_problem:
-        return config
-    is_error = is_server_error(status)
-    outcome = replace(config.outcome, site_status=status if is_error and not problem else None)
-    served_path = path if has_worked or (status and not is_error) else config.served_path
-    return replace(config, outcome=outcome, site_problem=problem, served_path=served_path)
-
-
-def _is_request_due(config: _LoggedConfig, now: int) -> bool:
-    """Return whether this pull requests the front page.
-
-    A tolerated error does not end the requests, because the page may have failed only while it started.
-    """
-    is_settled = config.served_path and not config.site_problem
-    return not is_settled and not 0 <= now - config.site_unanswered_at < _SLOW_SITE_REST_SECONDS
-
-
-def _serving_versions(
-    state: StateStore, filled: FilledDeclaration, ids: Collection[str]
-) -> dict[str, FilledAssignment]:
-    applied = state.applied().assignments if ids else {}
-    return {
-        id_: in_slots(filled.assignments[id_], applied[id_].slots) for id_ in sorted(ids) if id_ in applied
-    }
-
-
-def _site_run(runtime: Runtime, version: FilledAssignment) -> FailedRun | None:
-    """Return the run behind a site. Its lines are mostly requests, so alerts get no summary of them."""
-    site = version.spec.site
-    try:
-        return runtime.running_output(version, site.container).run if site else None
-    except (ContainerError, OSError):
-        return None
+def _copy_state(watch: PageWatch | None, spec: AssignmentSpec, *, is_exempt: bool) -> CopyState:
+    if spec.site is None:
+        return CopyState.RUNNING
+    if watch is None or watch.problem:
+        return CopyState.ANSWERED if is_exempt else CopyState.UNANSWERED
+    return CopyState.ANSWERED if watch.has_answered else CopyState.RUNNING
 
 
 def _departed_logs(
@@ -241,8 +190,7 @@ def _departed_logs(
     names.sort(key=lambda name: (logs[name][-1].outcome.last, name))
     return {
         name: tuple(
-            _LoggedConfig("", replace(each.reported, serving=None), served_path=each.served_path)
-            for each in logs[name]
+            _LoggedConfig("", replace(each.without_outage().reported, serving=None)) for each in logs[name]
         )
         for name in names[-_MAX_DEPARTED:]
     }
@@ -301,9 +249,7 @@ def _add_working_inputs(
         if last.outcome.first < approval:
             log.append(replace(last, outcome=replace(last.outcome, first=approval, last=approval, since=now)))
         problem = _NOT_REQUESTED if page else ""
-        log[-1] = replace(
-            log[-1], site_problem=problem, site_failing_since=0, has_site_failed=False, site_unanswered_at=0
-        )
+        log[-1] = replace(log[-1], site_problem=problem, has_site_failed=False)
     log[-1] = replace(log[-1], secrets=secrets, site=site)
 
 
@@ -336,7 +282,7 @@ def _judge(
         if log[index].digest == history.stands.digest:
             healthy = log[index].with_result(ConfigResult.HEALTHY, now)
             if has_site and healthy.outcome.result is not log[index].outcome.result:
-                healthy = replace(healthy, site_problem=_NOT_REQUESTED, site_failing_since=0)
+                healthy = replace(healthy, site_problem=_NOT_REQUESTED)
             log[index] = replace(healthy, is_stable=healthy.is_stable or history.worked == bundle)
             return
 
@@ -344,6 +290,6 @@ def _judge(
 def _load(root: RootDir) -> Mapping[str, tuple[_LoggedConfig, ...]]:
     """Return the logs by module name. A damaged file counts as empty, so its outcomes become unknown."""
     try:
-        return codec.decode(_OutcomeLog, json.loads(root.read(_OUTCOMES))).services
-    except (OSError, ValueError, codec.DecodeError):
+        return codec.decode(_OutcomeLog, without_page_state(json.loads(root.read(_OUTCOMES)))).services
+    except (OSError, ValueError, LookupError, TypeError, AttributeError, codec.DecodeError):
         return {}

@@ -13,10 +13,10 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import SITE_GRACE_SECONDS, Reason
+from gitmesh.core.model.declaration import SiteSpec
 from gitmesh.core.model.failed_run import RunOutput
 from gitmesh.core.model.frozen_text import SECRET_PART
 from gitmesh.core.model.health import (
-    SLOW_SITE_SECONDS,
     AssignmentHealth,
     Health,
     HealthSample,
@@ -24,12 +24,11 @@ from gitmesh.core.model.health import (
     HealthWatch,
     assess_health,
     health_timeout,
-    is_server_error,
-    is_site_broken,
 )
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.plan.compare import ContainerAction, Decision
 from gitmesh.fsops import RootDir
+from gitmesh.host.apply.front_pages import request_slow_page
 from gitmesh.host.apply.health import with_early_failure
 from gitmesh.host.apply.overrides import has_moved_directory
 from gitmesh.host.apply.placement import Placement, place_files, prune
@@ -147,21 +146,14 @@ class Replacement:
 
         A page that fails in both blocks nothing, so that no fix or rollback waits behind a broken site.
         """
-        site = future.spec.site
-        if site is None or site.container != slot or self._awaits_sibling(future, slot):
-            return _PASSED
-        new = self._runtime.request_site(future, site, SLOW_SITE_SECONDS)
-        if new is None:
-            problem = f"no answer at {site.path} within {SLOW_SITE_SECONDS} seconds"
-        elif new.problem or is_site_broken(new.status, has_content=True, has_worked=True):
-            problem = new.problem or f"HTTP {new.status} at {site.path}"
-        else:
-            return _PASSED
-        if not self._serves_page(filled):
-            return _PASSED
-        why = f"its front page fails, but works in the old container: {problem}"
-        health = Health(HealthState.UNHEALTHY, why, Reason.SITE_FAILING)
-        return health.quoting(self._runtime.running_output(future, slot))
+        pages = [each for each in future.spec.pages if each.container == slot]
+        for page in () if self._awaits_sibling(future, slot) else pages:
+            problem = request_slow_page(self._runtime, future, page).problem
+            if problem and self._serves_page(filled, page):
+                why = f"its front page fails, but works in the old container: {problem}"
+                health = Health(HealthState.UNHEALTHY, why, Reason.SITE_FAILING)
+                return health.quoting(self._runtime.running_output(future, slot))
+        return _PASSED
 
     def _awaits_sibling(self, future: FilledAssignment, slot: str) -> bool:
         """Return whether the page may need a container that is added or updated only after the switch.
@@ -177,15 +169,14 @@ class Replacement:
                 return True
         return False
 
-    def _serves_page(self, filled: FilledAssignment) -> bool:
+    def _serves_page(self, filled: FilledAssignment, new: SiteSpec) -> bool:
         """Return whether the old version's front page works, under its own host name, path and port."""
         previous = load_specs_if_readable(StateStore(self._root), self.record.bundle).get(self._id)
-        serving = in_slots(replace(filled, spec=previous or filled.spec), self.record.slots)
-        site = serving.spec.site
-        if site is None or site.container not in serving.containers:
-            return False
-        old = self._runtime.request_site(serving, site, SLOW_SITE_SECONDS)
-        return old is not None and not old.problem and not is_server_error(old.status)
+        spec = previous if previous and previous.pages else filled.spec
+        serving = in_slots(replace(filled, spec=spec), self.record.slots)
+        pages = [each for each in serving.spec.pages if each.container in serving.containers]
+        old = min(pages, key=lambda each: each.port != new.port, default=None)
+        return old is not None and not request_slow_page(self._runtime, serving, old).problem
 
     def promote(self, filled: FilledAssignment, bundle: str) -> None:
         """Record the candidates as serving. From here on, pulls finish the update and never undo it."""

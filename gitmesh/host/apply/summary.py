@@ -49,7 +49,7 @@ class ApplySummary(PartialStruct, frozen=True):
     rollout, and `running` lists those present on the node.
     """
 
-    NOT_SHOWN = ("job_output", "job_times", "rejected_output", "releases", "restarts", "serving")
+    NOT_SHOWN = ("job_output", "job_times", "rejected_output", "releases", "restarts", "serving", "versions")
 
     outcomes: tuple[ApplyResult, ...]
     failing: tuple[FailingAssignment, ...] = ()
@@ -71,6 +71,8 @@ class ApplySummary(PartialStruct, frozen=True):
     """The containers that were not healthy during this pull, by assignment."""
     serving: frozenset[str] = frozenset()
     """The assignments of which some version runs with healthy containers behind its ports."""
+    versions: Mapping[str, FilledAssignment] = field(default_factory=dict)
+    """The version of each assignment that is installed, whether or not it is healthy."""
     paused: Mapping[str, str] = field(default_factory=dict)
     """The reason for each assignment that an operator paused or stopped on this node."""
     stopped: frozenset[str] = frozenset()

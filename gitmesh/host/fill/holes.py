@@ -40,6 +40,7 @@ from gitmesh.core.model.declaration import (
     without_lead_only,
 )
 from gitmesh.core.model.dependencies import Dependency
+from gitmesh.core.model.front_page import DEFAULT_FRONT_PAGE
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.lead_alias import NO_ALIAS, LeadAlias
 from gitmesh.core.model.mesh import Json
@@ -161,6 +162,8 @@ class Filler(Struct, frozen=True):
         if follows_lead(spec):  # the digest stays, because the containers' version is the same
             jobs = {name: each for name, each in jobs.items() if each.runs_on_replicas}
             running = without_lead_only(spec)
+        # A version that was rejected for its page gets another try with another declaration of that page.
+        page = () if spec.front_page == DEFAULT_FRONT_PAGE else (spec.front_page,)
         try:
             return FilledAssignment(
                 id=id_,
@@ -174,7 +177,7 @@ class Filler(Struct, frozen=True):
                     for name, each in jobs.items()
                 },
                 digest=self._digest(
-                    [codec.encode(each) for each in (spec.directories, spec.containers, spec.jobs)],
+                    [codec.encode(each) for each in (spec.directories, spec.containers, spec.jobs, *page)],
                     assignment_holes(spec),
                 ),
             )

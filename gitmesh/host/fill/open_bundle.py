@@ -43,6 +43,7 @@ from gitmesh.trust.verify import (
     VerifiedBundle,
     accept_answers,
     expected_header,
+    running_versions,
     verify,
     verify_answers,
     verify_index,
@@ -82,6 +83,7 @@ class OpenedBundle(Struct, frozen=True):
     - `held`: the secrets to send back to a vault that is behind this node.
     - `keys`: the origin of each key in `values`.
     - `untried`: the first logins that belong in `values` once a sign-in works (`host.pull.first_logins`).
+    - `called_versions`: the version that runs, of each copy that a service on this node calls.
     """
 
     verified: VerifiedBundle
@@ -95,6 +97,7 @@ class OpenedBundle(Struct, frozen=True):
     held: Mapping[str, HeldSecret] = field(default_factory=dict)
     keys: Mapping[str, KeyOrigin] = field(default_factory=dict)
     untried: Mapping[str, SecretValue] = field(default_factory=dict)
+    called_versions: Mapping[str, int] = field(default_factory=dict)
 
 
 def answers_file(node: str) -> str:
@@ -180,6 +183,7 @@ def open_bundle(
         held={secret: replace(each, made=made.get(secret)) for secret, each in held_secrets.items()},
         keys=opened.keys(),
         untried=opened.untried,
+        called_versions=opener.called_versions,
     )
 
 
@@ -305,6 +309,7 @@ class _BundleOpener:
         self.used = {path: files[path] for path in (*_CONTROLLER_FILES, *verified.parts)}
         self.renewed = True
         self.behind = False
+        self.called_versions: dict[str, int] = {}
         self._files = files
         self._kept = kept
 
@@ -480,6 +485,7 @@ class _BundleOpener:
                 expected = {to: spec for to, spec in self.declaration.answers.items() if spec.node == source}
                 taken, errors = accept_answers(document, expected)
                 answers |= taken
+                self.called_versions |= running_versions(document)
                 self.refused += [(source, error.message) for error in errors]
         return answers
 

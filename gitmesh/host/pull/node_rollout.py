@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Set
 from typing import TypeVar
 
 from msgspec import Struct
@@ -133,20 +133,16 @@ def settling_leads(
 
 
 def proven_here(
-    rollout: Rollout | None, summary: ApplySummary, node: str, now: int, *, failing_pages: Mapping[str, bool]
+    rollout: Rollout | None, summary: ApplySummary, node: str, now: int, *, unanswered: Set[str]
 ) -> tuple[str, ...]:
-    """Return the rollout's modules whose new version was healthy here for long enough.
-
-    `failing_pages` has the assignments whose front page fails, and whether it has ever worked. Nothing can
-    skip a lead's stage, so a page that has never worked holds no replica.
-    """
+    """Return the rollout's modules whose new version was healthy here for long enough, and has answered."""
     if rollout is None or node not in rollout.first:
         return ()
     staged = {module for module, each in decode_rollouts(rollout, ()).items() if not each.is_replicated}
     works = {id_ for id_, since in summary.works.items() if now - since >= rollout.healthy}
-    proven = set(map(module_of, works - {*summary.failed_jobs, *summary.held, *failing_pages})) & staged
+    proven = set(map(module_of, works - {*summary.failed_jobs, *summary.held, *unanswered})) & staged
     leads = _updated_leads(rollout, summary, node) - summary.settling
-    proven.update(module_of(id_) for id_ in leads if not failing_pages.get(id_))
+    proven.update(map(module_of, leads - unanswered))
     return tuple(sorted(proven))
 
 

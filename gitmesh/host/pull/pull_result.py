@@ -11,8 +11,10 @@ if TYPE_CHECKING:
     from gitmesh.core.model.condition import Condition
     from gitmesh.core.model.confirmation import Confirmations
     from gitmesh.core.model.dependencies import Dependency
+    from gitmesh.core.model.front_page import CallResult
     from gitmesh.core.model.image_check import ImageFinding
     from gitmesh.core.model.restarts import ContainerRestarts
+    from gitmesh.core.model.service_outcomes import ConfigOutcome
     from gitmesh.core.model.transfer import TransferProgress
     from gitmesh.host.apply.result import ApplyResult
     from gitmesh.host.node.warning_state import WarningState
@@ -71,6 +73,10 @@ class PullResult(Struct):
     """The assignments with healthy containers behind their ports; None if not checked."""
     confirmed: Confirmations | None = None
     """None if the pull applied nothing."""
+    calls: dict[str, dict[str, CallResult]] = field(default_factory=dict)
+    uncertified: dict[str, tuple[ConfigOutcome, ...]] = field(default_factory=dict)
+    running_versions: dict[str, int] = field(default_factory=dict)
+    """The newest version of each service that is healthy and gets all requests, for its callers."""
     paused: ReportedPause | None = None
     """The reason and end time of the node's pause."""
     conditions: list[Condition] = field(default_factory=list)

@@ -77,6 +77,10 @@ def _node_work(node: LocalNode, bundle: OpenedBundle) -> tuple[object, ...]:
         bundle.verified.slice,
         [(id_, each.slot, each.version, each.phase) for id_, each in secrets],
         bundle.values.answers,
+        bundle.called_versions,
+        # A new version of a called service does not change its callers' slices.
+        any(each.called for each in bundle.declaration.assignments.values())
+        and bundle.verified.approval.source,
         sorted(held_assignments(bundle.verified.deploy.rollout, bundle.declaration)),
         {ref: each.said for ref, each in told if ref.startswith((CONFIRMS, _ANSWERS))},
     )

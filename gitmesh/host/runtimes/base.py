@@ -9,7 +9,8 @@ from typing import Protocol
 from gitmesh.core.model.condition import Condition
 from gitmesh.core.model.declaration import SiteSpec, copied_folder_of, in_consumer_folder
 from gitmesh.core.model.failed_run import RunOutput
-from gitmesh.core.model.health import Health, PageResponse
+from gitmesh.core.model.front_page import PageResponse
+from gitmesh.core.model.health import Health
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.partial_struct import PartialStruct
 from gitmesh.core.model.restarts import Restart

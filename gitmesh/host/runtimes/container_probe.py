@@ -15,14 +15,14 @@ from urllib.parse import urljoin
 from msgspec import Struct
 
 from gitmesh.core.model.declaration import ContainerSpec
-from gitmesh.core.model.health import Health, HealthState, HttpCheck, PageResponse, TcpCheck, is_site_broken
+from gitmesh.core.model.front_page import PageResponse
+from gitmesh.core.model.health import Health, HealthState, HttpCheck, TcpCheck
 
 PROBE_TIMEOUT_SECONDS = 5.0
 _MAX_HEAD_BYTES = 65536
 _DISCARD_SECONDS = 0.2
 _STATUS = re.compile(rb"HTTP/1\.[01] ([1-5][0-9]{2})(?: |\r|\n)")
 _LOCATION = re.compile(rb"^location:[ \t]*([!-~]+)", re.IGNORECASE | re.MULTILINE)
-_CONTENT_TYPE = re.compile(rb"^content-type:", re.IGNORECASE | re.MULTILINE)
 _END_OF_LINE, _END_OF_HEADERS = re.compile(rb"\n"), re.compile(rb"\n\r?\n")
 
 
@@ -31,7 +31,6 @@ class _PublicResponse(Struct, frozen=True):
 
     status: int
     target: str = ""
-    has_content: bool = False
 
 
 def listening_address(spec: ContainerSpec, port: int, container_address: str, node_address: str) -> str:
@@ -59,25 +58,30 @@ def probe(check: HttpCheck | TcpCheck, address: str, limit: float = PROBE_TIMEOU
 
 
 def probe_site(page: HttpCheck, address: str, limit: float) -> PageResponse | None:
-    """Request a front page as the edge does. Return None if it is too slow."""
+    """Request a front page as the edge does, or as a caller without a host name. None means too slow."""
     try:
-        response = _visit(page, address, page.path, limit)
+        if page.host:
+            return PageResponse(_visit(page, address, page.path, limit).status)
+        if found := _STATUS.match(_request_locally(page, address, limit)):
+            return PageResponse(int(found[1]))
     except TimeoutError:
         return None
     except OSError as error:
-        return PageResponse(problem=f"port {page.port}: {error.strerror}")
+        return PageResponse(problem=f"port {page.port}: {error.strerror or 'the TLS connection failed'}")
     except ValueError:
-        return PageResponse(problem=f"port {page.port} did not return an HTTP response")
-    if is_site_broken(response.status, has_content=response.has_content):
-        return PageResponse(response.status, f"HTTP {response.status} at {page.path}")
-    return PageResponse(response.status)
+        pass
+    return PageResponse(problem=f"port {page.port} did not return an HTTP response")
 
 
-def _probe_http(check: HttpCheck, address: str, limit: float) -> Health:
+def _request_locally(check: HttpCheck, address: str, limit: float) -> bytes:
     # Send the Host header that curl would send inside the container: allow lists may include the port.
     host = "localhost" if check.port == (443 if check.https else 80) else f"localhost:{check.port}"
     request = f"GET {check.path} HTTP/1.0\r\nHost: {host}"
-    found = _STATUS.match(_exchange(check, address, request, limit, until=_END_OF_LINE))
+    return _exchange(check, address, request, limit, until=_END_OF_LINE)
+
+
+def _probe_http(check: HttpCheck, address: str, limit: float) -> Health:
+    found = _STATUS.match(_request_locally(check, address, limit))
     if found is None:
         return _unhealthy(f"port {check.port} did not return an HTTP response")
     status = int(found[1])
@@ -118,7 +122,7 @@ def _visit(check: HttpCheck, address: str, path: str, limit: float) -> _PublicRe
         raise ValueError("not an HTTP response")
     status = int(found[1])
     if location is None or not 300 <= status < 400:
-        return _PublicResponse(status, has_content=bool(_CONTENT_TYPE.search(head)))
+        return _PublicResponse(status)
     target = urljoin(f"https://{check.host}{path}", location[1].decode())
     return _PublicResponse(status, target.partition("?")[0])
 

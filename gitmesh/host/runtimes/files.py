@@ -14,7 +14,8 @@ from gitmesh.core.model import file_formats as formats
 from gitmesh.core.model.condition import Condition
 from gitmesh.core.model.declaration import Declaration, SiteSpec
 from gitmesh.core.model.failed_run import NO_OUTPUT, RunOutput
-from gitmesh.core.model.health import NO_HEALTH_CHECK, Health, HealthState, PageResponse
+from gitmesh.core.model.front_page import PageResponse
+from gitmesh.core.model.health import NO_HEALTH_CHECK, Health, HealthState
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.restarts import Restart
 from gitmesh.fsops import RootDir

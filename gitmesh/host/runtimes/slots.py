@@ -45,12 +45,14 @@ def in_slots(filled: FilledAssignment, slots: Mapping[str, str]) -> FilledAssign
     for name, job in filled.jobs.items():
         if job.spec.container is not None and job.spec.container in slots:
             jobs[name] = replace(job, spec=replace(job.spec, container=slots[job.spec.container]))
-    site = filled.spec.site
+    sites = filter(None, (filled.spec.site, *filled.spec.more_sites))
+    pages = [replace(each, container=slots.get(each.container, each.container)) for each in sites]
     renamed = replace(
         filled.spec,
         containers={name: each.spec for name, each in containers.items()},
         health_hosts={slots.get(name, name): host for name, host in filled.spec.health_hosts.items()},
-        site=site and replace(site, container=slots.get(site.container, site.container)),
+        site=pages[0] if pages else None,
+        more_sites=tuple(pages[1:]),
     )
     only = None if filled.only is None else frozenset(slots.get(each, each) for each in filled.only)
     return replace(filled, spec=renamed, containers=containers, jobs=jobs, only=only)

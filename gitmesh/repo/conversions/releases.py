@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from gitmesh.core.model.format_versions import FORMAT, can_read
+from gitmesh.core.model.format_versions import PREVIOUS_FORMAT, can_read
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import EMPTY, Record
 
 FIRST_RELEASE = "0.1.0"
 """The release of a mesh, record or deployment that names none."""
-_PREVIOUS_RELEASE = "0.7.0"
 
 
 def predates(named: str | None, release: str) -> bool:
@@ -21,9 +20,9 @@ def is_old_mesh(mesh: Mesh, record: Record) -> bool:
 
 
 def names_old_release(mesh: Mesh) -> bool:
-    return predates(mesh.gitmesh, _PREVIOUS_RELEASE) and "mesh.yaml" not in mesh.broken
+    return predates(mesh.gitmesh, PREVIOUS_FORMAT) and "mesh.yaml" not in mesh.broken
 
 
 def is_old_format(formats: str | None) -> bool:
     """Return whether a record or deployment has a format that this release reads, but does not write."""
-    return predates(formats, FORMAT)
+    return predates(formats, PREVIOUS_FORMAT)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from gitmesh.core.definition.checker import suggest
 from gitmesh.core.definition.reads import module_texts
 from gitmesh.core.model.backup import WHOLE
+from gitmesh.core.model.front_page import FrontPage
 from gitmesh.core.model.mesh import (
     ConditionalPart,
     Container,
@@ -85,6 +86,7 @@ class _ModuleParser:
             at=self.at,
             seats=tuple(document.get("seats", ())),
             admin_user=document.get("admin-user"),
+            front_page=FrontPage(**document.get("front-page", {})),
             requires={
                 name: self._parse_requirement(name, each)
                 for name, each in document.get("requires", {}).items()

@@ -43,6 +43,7 @@ _BRIEF_STAGES = {
     Reason.AWAITS_DEPLOY: "the controller has not deployed {subject} yet",
     Reason.AWAITS_APPROVAL: "the deployment needs an operator's approval",
     Reason.AWAITS_BACKUP: "{subject} is waiting for a backup",
+    Reason.AWAITS_CALLER: "{subject} is waiting for the front pages of its callers",
     Reason.AWAITS_CERTIFICATE: "{subject} is waiting for a TLS certificate",
     Reason.AWAITS_JOB: "{subject} is running a job",
     Reason.AWAITS_TAKE_OVER: "{subject} is waiting for an operator's command on its node",

@@ -109,7 +109,6 @@ site not probed         w   w   w   w   w   .   w   w   .   .   .   .   .   .   
 502 from our edge       F   F   F   F   F   .   F   F   .   .   .   .   .   .   F   F   .   .
 foreign server          u   u   u   u   u   .   u   u   .   .   .   .   .   .   u   u   .   .
 site unreachable        u   u   u   u   w   .   u   u   .   .   .   .   .   .   u   u   .   .
-maintenance page        u   u   u   u   w   .   u   u   .   .   .   .   .   .   u   u   .   .
 closed proxy            u   u   u   u   u   .   u   u   .   .   .   .   .   .   u   u   .   .
 misconfigured proxy     u   u   u   u   w   .   u   u   .   .   .   .   .   .   u   u   .   .
 dead edge               F   F   F   F   F   .   F   F   .   .   .   .   .   .   F   F   .   .
@@ -117,11 +116,9 @@ dead edge, other server F   F   F   F   F   .   F   F   .   .   .   .   .   .   
 dead edge, other mesh   F   F   F   F   F   .   F   F   .   .   .   .   .   .   F   F   .   .
 edge stopped by hand    I   I   I   I   F   .   F   F   .   .   .   .   .   .   I   I   .   .
 edge not asked yet      w   w   w   w   w   w   w   w   .   .   .   .   .   .   w   w   .   .
-
 # A node's own request to the site counts only if the command's request proves nothing.
-site has recovered      .   .   .   .   .   .   .   .   .   .   .   .   .   .   .   .   .   .
-only node sees 502      F   F   F   F   F   .   F   F   .   .   .   .   .   .   F   F   .   .
-page newly answers 500  F   F   F   F   F   .   F   F   .   .   .   .   .   .   F   F   .   .
+another port fails      F   F   F   F   F   F   F   F   .   .   .   .   .   .   F   F   .   .
+only node sees 502      F   F   F   F   F   F   F   F   .   .   .   .   .   .   F   F   .   .
 
 # What single commands expect besides.
 step unconfirmed        .   .   .   .   .   .   .   .   .   .   w   .   w   .   .   .   .   w
@@ -217,7 +214,6 @@ STATES = {
     "502 from our edge": state(answer=SiteAnswer.ERROR),
     "foreign server": state(answer=SiteAnswer.ANONYMOUS),
     "site unreachable": state(answer=SiteAnswer.UNREACHED),
-    "maintenance page": state(answer=SiteAnswer.UNAVAILABLE),
     "closed proxy": state(answer=SiteAnswer.UNFORWARDED),
     "misconfigured proxy": state(answer=SiteAnswer.REJECTED),
     "dead edge": state(reports(delphi=DEAD_EDGE), answer=SiteAnswer.UNREACHED),
@@ -225,11 +221,8 @@ STATES = {
     "dead edge, other mesh": state(reports(delphi=DEAD_EDGE)),
     "edge stopped by hand": state(reports(delphi=STOPPED_EDGE), answer=SiteAnswer.UNREACHED),
     "edge not asked yet": state(answer=SiteAnswer.UNREACHED, awaited={"delphi"}),
-    "site has recovered": state(on_athens(failed(SHOP, Reason.SITE_FAILING))),
+    "another port fails": state(on_athens(failed(SHOP, Reason.SITE_FAILING))),
     "only node sees 502": state(on_athens(failed(SHOP, Reason.SITE_FAILING)), answer=SiteAnswer.UNREACHED),
-    "page newly answers 500": state(
-        on_athens(failed(SHOP, Reason.SITE_FAILING)), answer=SiteAnswer.UNAVAILABLE
-    ),
     "step unconfirmed": state(confirmed=()),
     "no restore point": state(on_athens(backups=UNSAVED)),
     "first backup failed": state(on_athens(failed(SHOP, Reason.BACKUP_FAILED), backups=UNSAVED)),

@@ -15,15 +15,12 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.remove_node.waits import RemovalWaits
 from gitmesh.app.waiting.await_restore import await_restore
 from gitmesh.app.waiting.await_service import await_service
-from gitmesh.app.waiting.pushed_change import sites_of
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.assess.expectation import SiteAnswer
 from gitmesh.assess.expiry import Expiry
 from gitmesh.assets import asset
 from gitmesh.cli.exits import exit_interrupted
 from gitmesh.core.model.behind_proxy import PROBE_HEADER, PROBE_OK
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
-from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
 from gitmesh.images.registry import RemoteImage
 from tests.app.publish.team import Team
 from tests.app.release.scripted_engine import DIGEST, ScriptedEngine
@@ -244,7 +241,7 @@ def test_an_edge_that_died_since_its_report_is_asked_again(team, site, nodes):
     assert (done.exit_code, kinds(json.loads(done.stdout))) == (1, ["edge-down"])
 
 
-@pytest.mark.parametrize(("code", "exit_code"), [(403, 0), (501, 0), (500, 0), (504, 1)])
+@pytest.mark.parametrize(("code", "exit_code"), [(403, 0), (501, 0), (500, 1), (504, 1)])
 def test_a_sync_of_the_mesh_requests_every_site(team, site, nodes, code, exit_code):
     site.return_value = answer(code)
     assert gitmesh("sync", "--wait=1", f"--repo={team.mesh}").exit_code == exit_code
@@ -269,50 +266,20 @@ def test_a_sync_outlasts_the_reports_from_before_an_upgrade(team, site, nodes):
 
 
 @pytest.mark.parametrize(
-    ("is_old", "site_statuses", "scheme", "exit_code"),
-    [
-        pytest.param(True, [None], "http", 0, id="never requested by its node"),
-        pytest.param(False, [None], "h2c", 0, id="not requestable by its node"),
-        pytest.param(False, [500, 500], "http", 0, id="has always answered 500"),
-        pytest.param(False, [500, None], "http", 1, id="has worked"),
-        pytest.param(False, [None, 503], "http", 1, id="was under maintenance"),
-    ],
+    ("code", "declared", "exit_code"), [(500, None, 1), (503, None, 1), (503, 503, 0), (500, 503, 1)]
 )
-def test_a_500_fails_a_sync_only_if_the_page_is_known_to_have_worked(
-    team, site, nodes, *, is_old, site_statuses, scheme, exit_code
-):
-    route = f'"module": "route", "scheme": "{scheme}"'
-    contract = MESH[ROUTE].replace("asks:\n", "asks:\n  scheme: {type: string, default: http}\n")
-    write_mesh(team.mesh, {MODULE: module(OLD).replace('"module": "route"', route), ROUTE: contract})
+def test_a_server_error_fails_a_sync_unless_it_is_declared(team, site, nodes, code, declared, exit_code):
+    page = f"front-page: {{status: {declared}}}\n" if declared else ""
+    write_mesh(team.mesh, {MODULE: f"{module(OLD)}{page}# edited\n"})
     commit(team.mesh)
     git(team.mesh, "push", "-q")
-    outcomes = [ConfigOutcome(1, 1, ConfigResult.HEALTHY, 0, site_status=each) for each in site_statuses]
-    nodes.report(reports(is_old=is_old, athens={"outcomes": {SHOP: outcomes}}))
-    site.side_effect = lambda host, *_, **__: answer(500 if host == HOST else 200)
+    nodes.report(reports())
+    site.side_effect = lambda host, *_, **__: answer(code if host == HOST else 200)
     done = gitmesh("sync", f"--repo={team.mesh}", "--format=json")
-    result = json.loads(done.stdout)
-    assert done.exit_code == exit_code
-    assert (kinds(result), list(result["unverified_sites"])) == (
-        (["site-error"], []) if exit_code else ([], [SHOP])
+    assert (done.exit_code, kinds(json.loads(done.stdout))) == (
+        exit_code,
+        ["site-error"] if exit_code else [],
     )
-
-
-@pytest.mark.parametrize(
-    ("code", "has_content", "has_health_path", "expected"),
-    [
-        (503, True, False, SiteAnswer.UNAVAILABLE),
-        (503, False, True, SiteAnswer.ERROR),
-        (500, True, True, SiteAnswer.UNAVAILABLE),
-        (500, True, False, SiteAnswer.ERROR),
-        (502, True, True, SiteAnswer.ERROR),
-    ],
-)
-def test_a_services_own_error_may_be_intended(team, site, code, has_content, has_health_path, expected):
-    health = "    health: {http: {port: http, path: /healthz}}\n" * has_health_path
-    write_mesh(team.mesh, {MODULE: module(OLD) + health})
-    site.return_value = answer(code)
-    site.return_value.headers |= {"Content-Type": "text/html"} if has_content else {}
-    assert replace(sites_of(open_mesh(team.mesh), [SHOP])[SHOP], has_served=True).visit().answer is expected
 
 
 def test_a_request_decides_about_a_port_that_the_edge_cannot_reach(team, site, nodes):

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import subprocess
+import threading
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 import pytest
@@ -11,11 +14,11 @@ import pytest
 from gitmesh import __version__
 from gitmesh.app.edits.earlier_config import with_earlier_config
 from gitmesh.app.keys.first_keys import first_root_digest
-from gitmesh.app.nodes.install import Survey
+from gitmesh.app.nodes.install import Survey, parse_facts
 from gitmesh.app.remote.access import Route
 from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.app.remote.ssh import LoginRejectedError, UnreachableError
-from gitmesh.app.upgrade import nodes, run
+from gitmesh.app.upgrade import intended_errors, nodes, run
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assess.verdict import Outcome
 from gitmesh.host.pull.reporting import node_documents
@@ -224,3 +227,60 @@ def test_booleans_keep_their_deployed_spelling_and_new_ones_arrive_as_typed(old:
     world.commit_push()
     assert world.deploy().pushed
     assert commands_and_variables(world) == before
+
+
+PRIVATE = """\
+module: {name}
+requires: {{http: {{host: port, listens: 80}}}}
+containers: {{app: {{image: 'registry.example.org/app:1@sha256:{digest}', publish: [http]}}}}
+"""
+
+
+def test_a_server_error_that_a_page_answers_is_declared(
+    old: OldMesh, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response_only(int(self.path[1:]))
+            self.end_headers()
+
+    def local_pages(declaration):
+        for id_, _, _, name, _, https in published_pages(declaration):
+            status = 200 if id_ == "fine@athens" else 500 if id_ in ("own@athens", "theirs@athens") else 404
+            yield id_, "127.0.0.1", server.server_port, name, f"/{status}", https
+
+    def survey(route, script):
+        pages = script[script.index("python3 -c") :]
+        output = subprocess.run(["sh", "-c", pages], capture_output=True, text=True, check=True).stdout
+        return Survey(route, old.facts[route.host] | parse_facts(output))
+
+    world, source, published_pages = (
+        old.world,
+        old.world.folder / "catalogue",
+        intended_errors._published_pages,
+    )
+    (source / "modules/theirs").mkdir(parents=True)
+    (source / "modules/theirs/module.yaml").write_text(PRIVATE.format(name="theirs", digest="0" * 64))
+    commit(source)
+    gitmesh("catalogue", "vendor", "ours", source.as_uri(), "--yes", "--repo", world.mesh)
+    for name in ("own", "fine"):
+        world.write(f"modules/{name}/module.yaml", PRIVATE.format(name=name, digest="0" * 64))
+    for name in ("own", "fine", "theirs"):
+        world.write(f"assignments/athens/{name}.yaml", "{}\n")
+    world.commit_push()
+    assert world.deploy().pushed
+    monkeypatch.setattr(intended_errors, "_published_pages", local_pages)
+    monkeypatch.setattr(Survey, "of", survey)
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        assert old.upgrade("--dry-run", code=0)["intended_errors"] == {"own": 500, "theirs": 500}
+        assert gitmesh("upgrade", "--yes", "--repo", world.mesh).exit_code == 0
+        server.shutdown()
+    assert world.deploy().pushed
+    specs = read_declaration(world.joined()["nodes/athens/declaration.json"]).assignments
+    assert [specs[f"{name}@athens"].front_page.status for name in ("own", "theirs", "fine")] == [
+        500,
+        500,
+        None,
+    ]

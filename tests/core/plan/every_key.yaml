@@ -235,6 +235,8 @@ module:
   module: {to: app, no-effect: It must repeat the directory's name.}
   about: {to: A sentence., no-effect: It is documentation.}
   admin-user: operator
+  front-page.path: /v1/items
+  front-page.status: 503
   seats: {at: [modules/server/module.yaml], files: {mesh.yaml: {seats: {the-store: store}}}, to: [the-store]}
   unused: {to: {database: {host: It has a default.}}, also: {containers: {app: {env: {DATABASE: '${database:user}'}}}}, shows: It has a default.}
   exceptions: {to: {example.com: It is the maker's site.}, shows: maker's site}

@@ -215,6 +215,7 @@ risks:
     given: {modules/probe/module.yaml: {requires: {key: {module: secret, takes: never}}}, assignments/athens/probe.yaml: {}}
     at: [modules/probe/module.yaml, requires]
     change: [{}, {key: null, cipher: {module: secret, was: key}}]
+  module.front-page.status availability-safeguard: {edit: module front-page.status}
   module.unused.* availability-safeguard: {edit: module unused}
   module.requires.*.narrow secret-outdated: {edit: module requires.*.narrow}
   module.requires.*.max-age max-age: {edit: module requires.*.max-age}

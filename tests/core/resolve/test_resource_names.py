@@ -5,6 +5,7 @@ import pytest
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.data.receipts import receipt_of
 from gitmesh.core.definition.provides import provision_warnings
+from gitmesh.core.model.format_versions import PREVIOUS_FORMAT
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import TransferPhase, TransferProgress
@@ -24,7 +25,6 @@ from tests.core.commit_sequence import (
 )
 from tests.core.data.histories import BASE, NODES
 from tests.core.resolve.support import APP, BASE_CASE
-from tests.formats import CURRENT_FORMAT
 
 pytestmark = pytest.mark.rule("B14", "G8")
 POSTGRES = "modules/postgres/module.yaml"
@@ -91,7 +91,7 @@ def test_consumer_of_an_older_format_keeps_its_database_until_the_served_one_is_
     record = old_record("0.5.0")  # it is the same whichever name the server served
     if is_replayed:
         record = as_once_deployed(resolve_as("0.5.0", serving(PREFIXED)).record)
-    assert (record.gitmesh, record.formats) == ("0.5.0", CURRENT_FORMAT if is_replayed else "0.5.0")
+    assert (record.gitmesh, record.formats) == ("0.5.0", PREVIOUS_FORMAT if is_replayed else "0.5.0")
     for _ in range(2):
         found, codes = resolve_next(record, serving(PREFIXED))
         assert (codes, names(found), warned(found)) == (set(), {}, ["app@athens.database"])

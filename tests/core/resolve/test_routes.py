@@ -230,14 +230,15 @@ def test_stored_declaration_without_health_hosts_takes_the_route_name_from_a_loc
         ({}, "http", "/"),
         ({"path": "/app"}, "http", "/app/"),
         ({"path": "/app", "strip-path": True}, "http", "/"),
-        ({}, "https", None),
+        ({}, "https", "/"),
         ({}, "h2c", None),
     ],
 )
-def test_every_copy_learns_its_plain_http_site(options, scheme, path):
+def test_every_copy_learns_its_front_page(options, scheme, path):
     files = {"modules/app/module.yaml": APP.replace("module: route,", f"module: route, scheme: {scheme},")}
     declared = build_declarations(resolved(options, files, replicas=["sparta"]))
     for node in ("athens", "sparta"):
         site = declared[node].assignments[f"app@{node}"].site
-        assert site == (path and SiteSpec("main", 80, "app.example.org", path))
-    assert declared["sparta"].assignments["gate@sparta"].site is None
+        assert site == (path and SiteSpec("main", 80, "app.example.org", path, https=scheme == "https"))
+    assert declared["sparta"].assignments["gate@sparta"].site == SiteSpec("main", 80, "")
+    assert declared["delphi"].assignments["caddy@delphi"].site is None

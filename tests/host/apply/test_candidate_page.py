@@ -14,7 +14,8 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, Declaration, SiteSpec
-from gitmesh.core.model.health import HttpCheck, PageResponse
+from gitmesh.core.model.front_page import FrontPage, PageResponse
+from gitmesh.core.model.health import HttpCheck
 from gitmesh.host.apply import start_first
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError
@@ -29,7 +30,7 @@ pytestmark = pytest.mark.integration
 SITE = SiteSpec("web", 80, "shop.example.org")
 APP_IMAGE = version(1).assignments[ID].containers["web"].image
 CACHE = ContainerSpec("docker.io/cache:1@sha256:3")
-BARE_503, HANGS, CLOSES = "bare 503", "hangs", "closes"
+HANGS, CLOSES = "hangs", "closes"
 Answer = int | str
 
 
@@ -51,9 +52,8 @@ class _Handler(BaseHTTPRequestHandler):
         if answer == HANGS:
             self.rfile.read()
         elif answer != CLOSES:
-            self.send_response_only(503 if answer == BARE_503 else int(answer))
-            if answer != BARE_503:
-                self.send_header("Content-Type", "text/html")
+            self.send_response_only(int(answer))
+            self.send_header("Content-Type", "text/html")
             self.end_headers()
 
 
@@ -102,7 +102,7 @@ def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shop]:
 
 @pytest.mark.parametrize(
     ("old", "new"),
-    [(200, 500), (302, 500), (404, 500), (200, 502), (200, BARE_503), (200, HANGS), (200, CLOSES)],
+    [(200, 500), (302, 500), (404, 500), (200, 502), (200, 503), (200, HANGS), (200, CLOSES)],
 )
 def test_failing_page_is_rejected_while_the_old_one_works(shop: Shop, old: Answer, new: Answer) -> None:
     shop.old.answer, shop.new.answer = old, new
@@ -115,7 +115,7 @@ def test_failing_page_is_rejected_while_the_old_one_works(shop: Shop, old: Answe
     assert shop.node.runtime.take() == ["start web_b", "stop web_b"]
 
 
-@pytest.mark.parametrize("new", [200, 302, 401, 404, 501, 503])
+@pytest.mark.parametrize("new", [200, 302, 401, 404, 501])
 def test_page_that_answers_switches_without_a_request_to_the_old_one(shop: Shop, new: Answer) -> None:
     shop.new.answer = new
     assert (shop.pull(2, 100), shop.has_switched) == ([], True)
@@ -194,7 +194,6 @@ def test_each_version_is_asked_at_its_own_address(shop: Shop, moved: SiteSpec, o
 @pytest.mark.parametrize(
     ("before", "after"),
     [
-        (None, SITE),
         (SITE, None),
         (replace(SITE, container="gone"), SITE),
         (SITE, replace(SITE, container="worker")),
@@ -206,6 +205,18 @@ def test_update_without_two_pages_to_compare_is_not_blocked(
     shop.pull(1, 50, release(1, before))
     shop.new.answer = 500
     assert (shop.pull(2, 100, release(2, after)), shop.has_switched) == ([], True)
+
+
+def test_a_first_page_is_compared_with_the_old_container_too(shop: Shop) -> None:
+    shop.pull(1, 50, release(1, None))
+    shop.new.answer = 500
+    assert (shop.pull(2, 100), shop.has_switched) == ([Reason.UPDATING], False)
+
+
+def test_an_intended_error_switches(shop: Shop) -> None:
+    shop.new.answer = 503
+    maintenance = with_assignment(release(2), ID, front_page=FrontPage(status=503))
+    assert (shop.pull(2, 100, maintenance), shop.has_switched) == ([], True)
 
 
 def test_damaged_bundle_does_not_let_a_failing_page_through(

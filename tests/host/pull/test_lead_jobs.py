@@ -89,7 +89,7 @@ class CopyNode(ScriptedMachine):
         bundle = Mock(declaration=newest, values=Values(), **{"verified.deploy.rollout": rollout})
         self.events, self.commands = [], []
         self.result = apply.apply(node, Mock(bundle=bundle, declaration=fill(newest, Values())), None)
-        self.proven = proven_here(rollout, self.result.summary, "athens", now, failing_pages={})
+        self.proven = proven_here(rollout, self.result.summary, "athens", now, unanswered=set())
         return [each for each in self.events if each.startswith(("job", "start"))]
 
     def _start(self, name):

@@ -3,7 +3,7 @@
 import json
 import threading
 import time
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -15,8 +15,12 @@ from gitmesh.assess.expectation import Evidence, Expectation, SiteAnswer, SitePr
 from gitmesh.assess.gaps import Gap, GapKind
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.verdict import judge
+from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.failed_run import FailedRun, RunOutput
+from gitmesh.core.model.front_page import FrontPage
 from gitmesh.core.model.health import HttpCheck
+from gitmesh.host.apply import front_pages
+from gitmesh.host.pull.reporting.certificates import record_certificates
 from gitmesh.host.pull.steps import apply
 from gitmesh.host.runtimes.container_probe import probe_site
 from gitmesh.host.runtimes.files import FilesRuntime
@@ -52,7 +56,7 @@ def site():
                 self.send_header(*each)
             self.end_headers()
 
-    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         state.port, state.server = server.server_port, server
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield state
@@ -127,57 +131,81 @@ def test_a_site_fails_after_its_grace_period_and_until_its_first_success(world, 
     overview, (cause,) = pull_after(700)
     assert site.requests == [("web.example.org", "/")]
     assert (cause.condition.reason, overview.states["web@athens"]) == ("site-failing", "failed")
-    assert [each.command.split()[1] for each in overview.commands_for(cause)] == ["logs", "rollback"]
+    assert [each.command.split()[1] for each in overview.commands_for(cause)] == [
+        "logs",
+        "rollback",
+        "explain",
+    ]
     assert gitmesh("status", "web", "--repo", str(world.mesh)).exit_code == 1
     (entry,) = run(world, "history", "web")["history"]
     assert (entry["outcome"], entry["reason"]) == ("failed", "site-failing")
 
     site.status = 200
     assert (pull_after(60)[1], results(world)) == ([], ["healthy"])
-    pull_after(3600)
-    assert site.requests == []
 
 
-def test_a_500_fails_only_if_the_page_has_worked(world, site):
-    def outcome_of(version, status):
-        site.status = status
-        release(world, version)
-        if status == 500:
-            world.pull("athens", world.pass_time(70))
-        last = athens(world).outcomes["web@athens"][-1]
-        return last.result, last.reason, last.site_status
-
-    site.headers = {"Content-Type": "text/html"}
-    assert outcome_of("api", 500) == outcome_of("same-api", 500) == ("healthy", None, 500)
-    assert outcome_of("site", 200) == ("healthy", None, None)
-    assert outcome_of("maintenance", 503) == ("healthy", None, 503)
-    assert outcome_of("broken", 500) == ("failed", "site-failing", None)
-    assert gitmesh("status", "web", "--repo", str(world.mesh)).exit_code == 1
-
-
-def test_a_broken_page_stays_broken_after_its_working_configuration_is_forgotten(world, site, monkeypatch):
-    monkeypatch.setattr("gitmesh.host.apply.outcome_log.MAX_OUTCOMES", 2)
-    release(world, "working")
-    site.status = 500
-    for attempt in ("first", "second"):
-        release(world, attempt)
+def lasting_outcome(world, version, module=MODULE):
+    release(world, version, module)
     world.pull("athens", world.pass_time(70))
-    assert results(world) == ["unknown", "failed"]
+    last = athens(world).outcomes["web@athens"][-1]
+    return last.result, last.reason, last.site_status
+
+
+@pytest.mark.parametrize("status", [500, 503])
+def test_a_server_error_fails_a_first_release_and_its_promotion(world, site, status):
+    world.write("assignments/sparta/web.yaml", "values: {web.name: other.example.org}\n")
+    site.status, site.headers = status, {"Content-Type": "text/html"}
+    assert lasting_outcome(world, "first") == ("failed", "site-failing", None)
+    assert gitmesh("status", "web@athens", "--repo", str(world.mesh)).exit_code == 1
+    assert Overview.of(collect_status(world.mesh)).states["web@athens"] == "failed"
+
+    promote = ("image", "set", "web@sparta", "--from", "web@athens", "--dry-run", "--repo", str(world.mesh))
+    assert gitmesh(*promote).exit_code == 3
     site.status = 200
     world.pull("athens", world.pass_time(60))
-    assert results(world) == ["unknown", "healthy"]
+    assert gitmesh(*promote).exit_code == 0
 
 
-def test_a_page_that_recovers_from_its_first_500_has_worked(world, site):
+def test_a_module_declares_another_status_or_path(world, site):
+    site.status = 503
+    assert lasting_outcome(world, "a", f"{MODULE}front-page: {{status: 503}}\n") == ("healthy", None, 503)
     site.status = 500
-    release(world, "warming-up")
+    assert lasting_outcome(world, "b", f"{MODULE}front-page: {{status: 503}}\n")[0] == "failed"
+    site.status = 200
+    assert lasting_outcome(world, "b", f"{MODULE}front-page: {{path: /v1}}\n") == ("healthy", None, None)
+    assert site.requests[-1] == ("web.example.org", "/v1")
+
+
+def test_an_outage_without_a_change_is_failed_only_while_it_lasts(world, site):
+    def shown():
+        (entry,) = run(world, "history", "web")["history"]
+        return Overview.of(collect_status(world.mesh)).states["web@athens"], entry["outcome"]
+
+    release(world, "good")
+    site.status = 500
+    pull_fully(world)
+    assert athens(world).confirmed.copies["web@athens"].state == "unanswered"
+    pull_fully(world)
+    assert shown() == ("failed", "failed")
     site.status = 200
     pull_fully(world)
-    assert [each.site_status for each in athens(world).outcomes["web@athens"]] == [None]
-    assert collect_status(world.mesh).has_served("web@athens")
+    assert shown() == ("healthy", "healthy")
+
+
+def test_every_port_that_is_routed_or_can_be_called_is_requested(world, site):
+    second = "  admin: {host: port, listens: 81}\n"
+    second += "  panel: {module: route, as: panel, upstream: '${admin:address}'}\n"
+    world.edit("assignments/athens/web.yaml", ["values", "panel.name"], "panel.example.org")
+    release(
+        world, "two", MODULE.replace("containers:", f"{second}containers:").replace("[http]", "[http, admin]")
+    )
+    assert {host for host, _ in site.requests} == {"web.example.org", "panel.example.org"}
+
+    world.write("assignments/athens/web.yaml", "{}\n")
     site.status = 500
-    release(world, "broken")
-    assert results(world) == ["healthy", "unknown"]
+    private = MODULE.replace("  web: {module: route, upstream: '${http:address}'}\n", "")
+    assert lasting_outcome(world, "private", private)[:2] == ("failed", "site-failing")
+    assert site.requests[-1] == (f"localhost:{site.port}", "/")
 
 
 def test_a_failing_site_is_quoted_without_secrets_and_without_a_report_per_request(world, site, monkeypatch):
@@ -216,20 +244,26 @@ def test_a_failing_site_is_quoted_without_secrets_and_without_a_report_per_reque
     assert reported_after(60).excerpt == ()
 
 
-def test_a_slow_site_neither_fails_nor_counts_as_served_without_an_answer(world, site, monkeypatch):
-    def pull_after(seconds):
-        site.requests.clear()
-        pull_fully(world, seconds)
-        return [each.reason for each in athens(world).conditions if each.subject == "web@athens"]
+@pytest.fixture
+def impatient(monkeypatch):
+    monkeypatch.setattr("gitmesh.host.apply.front_pages.QUICK_PAGE_SECONDS", 0.02)
+    return lambda seconds: monkeypatch.setattr("gitmesh.host.apply.front_pages.SLOW_PAGE_SECONDS", seconds)
 
-    site.status = 502
-    release(world, "slow")
-    monkeypatch.setattr("gitmesh.host.apply.health.SLOW_SITE_SECONDS", 0.05)
-    site.status, site.seconds = 200, 0.3
-    assert (pull_after(70), results(world)) == ([], ["unknown"])
-    assert (pull_after(70), results(world), site.requests) == ([], ["unknown"], [])
-    site.seconds = 0
-    assert (pull_after(600), results(world)) == ([], ["healthy"])
+
+def test_a_page_that_hangs_fails_without_delaying_every_pull(world, site, impatient, monkeypatch):
+    def pull_after(seconds):
+        slow.reset_mock()
+        world.pull("athens", world.pass_time(seconds))
+        return results(world)[-1], slow.call_count
+
+    slow = Mock(wraps=front_pages.request_slow_page)
+    monkeypatch.setattr(front_pages, "request_slow_page", slow)
+    impatient(0.05)
+    site.seconds = 0.2
+    release(world, "hangs")
+    assert [pull_after(each) for each in (20, 50, 60)] == [("unknown", 0), ("failed", 1), ("failed", 0)]
+    impatient(30)
+    assert [pull_after(each) for each in (600, 60)] == [("healthy", 1), ("healthy", 0)]
 
 
 def spread(world, how):
@@ -279,24 +313,22 @@ def test_a_failing_page_stops_a_rollout(world, site, how, ending):
     assert rolls_on(world)
 
 
-@pytest.mark.parametrize(("before", "after"), [(200, 302), (200, 401), (200, 503), (500, 500), (502, 502)])
-@pytest.mark.system(except_for=["200-302", "500-500"])
-def test_a_page_that_answers_or_has_never_worked_holds_no_replica(world, site, before, after):
+def test_a_first_version_that_fails_holds_its_replicas(world, site):
     spread(world, "replica")
-    site.status, site.headers = before, {"Content-Type": "text/html"}
-    assert roll_out(world, "first")
-    site.status = after
-    assert roll_out(world, "second")
+    site.status = 500
+    assert not roll_out(world, "first")
+    site.status = 401
+    assert rolls_on(world)
 
 
-def test_a_page_that_starts_to_hang_holds_the_replicas(world, site, monkeypatch):
+def test_a_page_that_starts_to_hang_holds_the_replicas(world, site, impatient):
     spread(world, "replica")
     assert roll_out(world, "first")
-    monkeypatch.setattr("gitmesh.host.apply.health.SLOW_SITE_SECONDS", 0.05)
+    impatient(0.05)
     site.seconds = 0.3
     assert not roll_out(world, "second")
     site.seconds = 0
-    monkeypatch.setattr("gitmesh.host.apply.health.SLOW_SITE_SECONDS", 30)
+    impatient(30)
     world.pass_time(600)
     assert rolls_on(world)
 
@@ -308,41 +340,36 @@ def test_a_lead_that_cannot_record_its_page_proves_nothing(world, monkeypatch):
     assert not roll_out(world, "second")
 
 
-def test_an_upgrade_keeps_earlier_outcomes(world, site, monkeypatch):
-    site.status = 502
-    with monkeypatch.context() as before_0_6_0:
-        before_0_6_0.setattr("gitmesh.core.declare.assignment_spec.site_spec", lambda *_: None)
-        before_0_6_0.setattr("gitmesh.host.pull.steps.report.declares_sites", lambda _: False)
-        release(world, "old")
-    world.edit("assignments/sparta/postgres.yaml", ["values", "env.A"], "1")
+def test_a_mesh_that_awaits_its_upgrade_judges_only_changes(world, site):
+    world.edit("mesh.yaml", ["gitmesh"], "0.7.0")
     release(world, "old")
-    assert results(world) == ["healthy"]
-    assert "site-failing" not in [each.reason for each in athens(world).conditions]
     site.status = 500
-    pull_fully(world)
-    assert results(world) == ["healthy"] and not collect_status(world.mesh).has_served("web@athens")
-    site.status = 502
+    for _ in range(2):
+        pull_fully(world, 70)
+    assert results(world) == ["healthy"]
+    assert lasting_outcome(world, "new")[0] == "failed"
+
+    world.write("modules/web/module.yaml", MODULE % ("a" * 64, "new") + "front-page: {status: 500}\n")
+    assert [each["code"] for each in run(world, "check")["refusals"]] == ["release-needed"]
+
+
+def test_the_outcomes_of_the_previous_release_are_kept(world):
+    release(world, "old")
+    path = world.root("athens") / "var/lib/gitmesh/outcomes.json"
+    log = json.loads(path.read_text())
+    log["services"]["web"][0] |= {"served-path": "/", "site-failing-since": 1, "site-unanswered-at": 1}
+    path.write_text(json.dumps(log))
     release(world, "new")
-    assert results(world) == ["healthy", "unknown"]
+    assert results(world) == ["healthy", "healthy"]
 
 
 @pytest.mark.parametrize(
-    ("status", "headers", "serves"),
-    [
-        (302, {"Location": "/login"}, True),
-        (404, {}, True),
-        (500, {}, True),
-        (501, {}, True),
-        (502, {}, False),
-        (503, {}, False),
-        (503, {"Content-Type": "text/html"}, True),
-        (504, {}, False),
-    ],
+    ("status", "is_error"), [(302, False), (404, False), (500, True), (501, False), (502, True), (503, True)]
 )
-def test_which_responses_count_as_served(site, status, headers, serves):
-    site.status, site.headers = status, headers
-    page = HttpCheck(site.port, "/", host="web.example.org")
-    assert (probe_site(page, "127.0.0.1", 5).problem == "") is serves
+def test_which_responses_are_errors(site, status, is_error):
+    site.status = status
+    response = probe_site(HttpCheck(site.port, "/", host="web.example.org"), "127.0.0.1", 5)
+    assert FrontPage().is_error(response.status) is is_error
 
 
 def test_a_closed_port_has_not_served(site):
@@ -350,3 +377,46 @@ def test_a_closed_port_has_not_served(site):
     site.server.server_close()
     page = HttpCheck(site.port, "/", host="web.example.org")
     assert probe_site(page, "127.0.0.1", 5).problem
+
+
+@pytest.mark.parametrize(
+    ("is_issued", "outcomes"), [(False, ["healthy", "failed", "healthy"]), (True, ["healthy"] * 3)]
+)
+def test_a_host_name_without_a_certificate_is_not_healthy(world, monkeypatch, is_issued, outcomes):
+    def with_edge(root, declaration, conditions, served, approval):
+        edges = (
+            each.provides["route"] for each in declaration.assignments.values() if "route" in each.provides
+        )
+        names = {each.to: each.asks["name"] for edge in edges for each in edge.consumers}
+        lacking = [to for to, name in names.items() if name in uncertified]
+        wait = Condition("caddy@delphi", Reason.AWAITS_CERTIFICATE, "", Severity.OVERDUE, on="web@athens")
+        record_certificates(root, declaration, [wait] if lacking else [], names.keys() - lacking, approval)
+
+    def rename(name):
+        world.edit("assignments/athens/web.yaml", ["values", "web.name"], name)
+        release(world, "same")
+        world.round()
+
+    monkeypatch.setattr("gitmesh.host.pull.steps.report.record_certificates", with_edge)
+    uncertified = {"new.example.org"}
+    rename("old.example.org")
+    rename("new.example.org")
+    assert run(world, "history", "web")["history"][0]["reason"] == "awaits-certificate"
+    if is_issued:
+        uncertified.clear()
+        world.pass_time(3600)
+        world.round()
+    rename("old.example.org")
+    assert [each["outcome"] for each in run(world, "history", "web")["history"]] == outcomes
+
+
+@pytest.mark.parametrize(
+    ("health", "result"), [("", "healthy"), ("health: {http: {port: PORT, path: /}}, ", "failed")]
+)
+def test_a_private_port_must_speak_http_only_if_its_health_check_does(world, site, health, result):
+    site.server.shutdown()
+    site.server.server_close()
+    world.write("assignments/athens/web.yaml", "{}\n")
+    private = MODULE.replace("  web: {module: route, upstream: '${http:address}'}\n", "")
+    health = health.replace("PORT", str(site.port))
+    assert lasting_outcome(world, "grpc", private.replace("publish:", f"{health}publish:"))[0] == result

@@ -14,7 +14,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from gitmesh.core.model.health import Health, HealthState, PageResponse
+from gitmesh.core.model.front_page import PageResponse
+from gitmesh.core.model.health import Health, HealthState
 from gitmesh.fsops import RootDir
 from gitmesh.host.node import polling, programs
 from gitmesh.host.runtimes import traffic_switch

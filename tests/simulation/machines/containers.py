@@ -9,7 +9,8 @@ import pytest
 
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.failed_run import RunOutput
-from gitmesh.core.model.health import Health, HealthState, PageResponse
+from gitmesh.core.model.front_page import PageResponse
+from gitmesh.core.model.health import Health, HealthState
 from gitmesh.host.runtimes.files import FilesRuntime
 from gitmesh.host.runtimes.podman.release_runner import JobState
 from tests.simulation.machines.clock import Clock

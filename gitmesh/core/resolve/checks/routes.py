@@ -8,6 +8,8 @@ from ipaddress import ip_network
 from itertools import accumulate
 
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY, EDGE_SEAT, HTTP, HTTPS, proxy_ranges, supports_proxy
+from gitmesh.core.model.format_versions import FORMAT, awaits_upgrade
+from gitmesh.core.model.front_page import DEFAULT_FRONT_PAGE
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES, canonical_hostname, covers_hostname
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json, Mesh
@@ -60,6 +62,20 @@ def ask_location(binding: Binding, ask: str) -> At:
     if key in binding.consumer.values:
         return binding.consumer.at.child("values", key)
     return binding.requirement.at.child(ask) if ask in binding.requirement.asks else binding.requirement.at
+
+
+def check_front_pages(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse a `front-page` that the nodes of the previous release could not read."""
+    used = {each.module for each in draft.mesh.assignments.values() if awaits_upgrade(draft.mesh.gitmesh)}
+    for module in filter(None, map(draft.mesh.modules.get, sorted(used))):
+        if module.front_page != DEFAULT_FRONT_PAGE:
+            yield Refusal(
+                Code.RELEASE_NEEDED,
+                f"module {module.name}",
+                f"`front-page` needs gitmesh {FORMAT}, but the mesh uses {draft.mesh.gitmesh}",
+                module.at.child("front-page"),
+                answers=(Fix("remove the key, and add it again after the upgrade", "gitmesh upgrade"),),
+            )
 
 
 def check_routes(draft: ResolutionDraft) -> Iterator[Refusal]:

@@ -45,7 +45,7 @@ from gitmesh.core.resolve.checks.replica_checks import check_replicas, check_wat
 from gitmesh.core.resolve.checks.replica_data import check_replica_data
 from gitmesh.core.resolve.checks.replica_routes import check_replica_routes
 from gitmesh.core.resolve.checks.resource_name_checks import check_resource_names
-from gitmesh.core.resolve.checks.routes import check_proxy, check_routes
+from gitmesh.core.resolve.checks.routes import check_front_pages, check_proxy, check_routes
 from gitmesh.core.resolve.checks.secret_requests import check_secret_requests
 from gitmesh.core.resolve.checks.service_call_checks import check_service_calls
 from gitmesh.core.resolve.checks.setting_checks import check_settings
@@ -276,6 +276,7 @@ CHECKS: tuple[Check, ...] = (
     check_alert_destinations,
     check_image_overrides,
     check_routes,
+    check_front_pages,
     check_narrowed,
     check_narrowed_logins,
     check_edge_certificates,

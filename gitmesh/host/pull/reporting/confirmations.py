@@ -8,6 +8,7 @@ from gitmesh.core.model import codec
 from gitmesh.core.model.confirmation import Confirmations, CopyConfirmation, CopyState
 from gitmesh.core.model.declaration import secrets_read
 from gitmesh.core.model.revision import copy_digest, request_digest
+from gitmesh.host.apply.outcome_log import WorkingCopy
 from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.result import FilledDeclaration
@@ -19,7 +20,7 @@ def confirm_revisions(
     filled: FilledDeclaration,
     summary: ApplySummary,
     provided: ProvisionResult,
-    working: Mapping[str, tuple[CopyState, int | None]],
+    working: Mapping[str, WorkingCopy],
 ) -> Confirmations:
     """Return the confirmations. `working` has the state of each copy whose newest version is healthy."""
     copies, failed = {}, {each.assignment for each in summary.outcomes if each.failed}
@@ -28,14 +29,14 @@ def confirm_revisions(
         if id_ in summary.stopped and id_ not in failed:
             copies[id_] = CopyConfirmation(copy_digest(codec.encode(spec)), CopyState.STOPPED)
         elif version and id_ not in summary.paused:
-            state, site_status = working.get(id_, (CopyState.TRIED, None))
+            copy = working.get(id_)
             copies[id_] = CopyConfirmation(
                 revision=copy_digest(codec.encode(spec)),
-                state=state,
+                state=copy.state if copy else CopyState.TRIED,
                 secrets={
                     each: bundle.values.secrets[each].version for each in sorted(secrets_read(version.spec))
                 },
-                site_status=site_status,
+                site_status=copy.site_status if copy else None,
             )
     edges = (
         spec.provides["route"] for spec in bundle.declaration.assignments.values() if "route" in spec.provides

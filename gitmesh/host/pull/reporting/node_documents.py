@@ -11,6 +11,7 @@ from gitmesh.core.model.codec import DecodeError, decode, encode
 from gitmesh.core.model.condition import Condition
 from gitmesh.core.model.confirmation import Confirmations
 from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.front_page import RUNNING_VERSION, CallResult
 from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.isolation import BlockedConnection
 from gitmesh.core.model.mesh import Json
@@ -51,6 +52,8 @@ _DEPLOY_KEYS = ("deploy_seq", "deploy_sha256")
 _MAX_COMPLETE_REPORT = 1 << 20
 """The size in bytes above which a report is summarised, so that `status` no longer names every consumer."""
 _Entry = TypeVar("_Entry")
+_Calls = dict[str, dict[str, CallResult]]
+_Outcomes = dict[str, tuple[ConfigOutcome, ...]]
 
 
 def last_answers(outbox: Outbox, node: str) -> dict[str, Mapping[str, Json]]:
@@ -89,7 +92,13 @@ def outgoing_documents(
     if bundle.held:
         to_vault["held"] = _seal_held_secrets(newest, bundle, provision_result, outbox)
     contents: dict[str, Json] = {mailbox_ref("confirms", node): to_vault if confirms or bundle.held else {}}
-    for to, answers in answers_by_node(node, bundle.declaration, provision_result, outbox).items():
+    by_node = answers_by_node(node, bundle.declaration, provision_result, outbox)
+    for id_, spec in bundle.declaration.assignments.items():
+        for to in spec.caller_nodes:
+            last = (outbox.last_sent(f"{mailbox_ref('answers', node)}/{to}").said or {}).get(id_, {})
+            version = result.running_versions.get(id_) or last.get(RUNNING_VERSION, {}).get("approval", 0)
+            by_node.setdefault(to, {}).setdefault(id_, {})[RUNNING_VERSION] = {"approval": version}
+    for to, answers in by_node.items():
         contents[f"{mailbox_ref('answers', node)}/{to}"] = answers
     contents[mailbox_ref("report", node)] = _report_content(newest, bundle, result, outbox)
     return contents
@@ -174,6 +183,8 @@ def _report_content(
         **({"replicas": list(result.replicas)} if result.replicas else {}),
         **({} if result.serving is None else {"serving": list(result.serving)}),
         "confirmed": _confirmations(result, outbox),
+        **({"calls": encode(result.calls)} if result.calls else {}),
+        **({"uncertified": encode(result.uncertified)} if result.uncertified else {}),
         **({"transfers": encode(result.transfers)} if result.transfers else {}),
         **({"backups": encode(result.backups.report)} if result.backups and result.backups.report else {}),
         **({} if result.remotes is None else {"remotes": encode(result.remotes)}),
@@ -278,6 +289,8 @@ def sign_outgoing(
             replicas=tuple(content.get("replicas", ())) or None,
             serving=tuple(content["serving"]) if "serving" in content else None,
             confirmed=decode(Confirmations, content["confirmed"]) if "confirmed" in content else None,
+            calls=decode(_Calls, content["calls"]) if "calls" in content else None,
+            uncertified=decode(_Outcomes, content["uncertified"]) if "uncertified" in content else None,
         )
         if len(blob := sign_document(report, [sign])) > _MAX_COMPLETE_REPORT:
             blob = sign_document(summarise_report(report), [sign])

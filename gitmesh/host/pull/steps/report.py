@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from functools import cache
 
@@ -14,9 +14,12 @@ from gitmesh.core.model.condition import Condition, Reason, with_start_times
 from gitmesh.core.model.confirmation import CopyState
 from gitmesh.core.model.declaration import stopped_assignments
 from gitmesh.core.model.failed_run import NO_OUTPUT
+from gitmesh.core.model.format_versions import awaits_upgrade
+from gitmesh.core.model.front_page import PageWatch
 from gitmesh.core.model.frozen_text import purged_message
 from gitmesh.core.model.mesh import Json
-from gitmesh.host.apply.outcome_log import has_served, record_outcomes
+from gitmesh.host.apply.front_pages import call_results, page_conditions, watch_pages
+from gitmesh.host.apply.outcome_log import record_outcomes
 from gitmesh.host.apply.result import ApplyResult
 from gitmesh.host.data.provider_moves import without_stopped_replicas
 from gitmesh.host.data.remarks import current_remarks
@@ -34,6 +37,7 @@ from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_rollout import proven_here
 from gitmesh.host.pull.pull_result import BackupFindings, Notes, PullResult
 from gitmesh.host.pull.reporting import conditions, to_format1
+from gitmesh.host.pull.reporting.certificates import record_certificates, uncertified_periods
 from gitmesh.host.pull.reporting.conditions import PullFinding
 from gitmesh.host.pull.reporting.confirmations import confirm_revisions
 from gitmesh.host.pull.reporting.excerpts import with_bounded_excerpts, with_permitted_run, with_reported_run
@@ -162,6 +166,8 @@ def _publish(
     # Forged documents must not silence this node. A replaced node's refs now belong to its successor.
     misled = isinstance(error, VerificationError) and error.why is not VerificationReason.NOT_MY_KEY
     if seen := verified.newest or (current if misled or is_disk_full else None):
+        if not awaits_upgrade(seen.verified.deploy.formats):  # the previous release rejects these keys
+            result.calls, result.uncertified = call_results(node.root), uncertified_periods(node.root)
         contents = outgoing_documents(seen.verified, current, result, provision, load_outbox(node.root))
         sender = Sender(node, seen, restart_tallies(result.restarts or ()))
         if is_disk_full or not _push(sender, contents, result, surroundings):
@@ -169,36 +175,41 @@ def _publish(
 
 
 def _record_outcomes(node: LocalNode, work: StepResults, result: PullResult) -> None:
-    bundle = work.admitted.bundle
-    filled, approval = work.admitted.declaration, bundle.verified.approval.seq
-    summary, runtime = work.applied.summary, work.applied.runtime
+    """Request the front pages, and add what the node can now confirm to `result`."""
+    bundle, filled = work.admitted.bundle, work.admitted.declaration
+    deploy, approval = bundle.verified.deploy, bundle.verified.approval.seq
+    summary, runtime, provided = work.applied.summary, work.applied.runtime, work.provided.provision
+    watches: dict[str, PageWatch] = {}
+
+    def watch(exempt: Collection[str]) -> dict[str, PageWatch]:
+        watches.update(watch_pages(node.root, bundle, summary, runtime, exempt, node.now))
+        return watches
+
     with suppress(OSError):  # a full disk must not prevent the report
-        # These stay out of `result.failed`, which decides the pull's exit code.
-        sites, working = record_outcomes(
+        working = record_outcomes(
             node.root,
             filled,
             summary,
             result.conditions,
-            runtime,
+            watch,
             approval=approval,
             now=node.now,
-            knows_sites=declares_sites(bundle.verified.deploy.formats),
+            knows_sites=declares_sites(deploy.formats),
+            judges_only_changes=awaits_upgrade(deploy.formats),  # it cannot declare an intended error yet
             outdated_secrets=[id_ for id_, each in bundle.values.secrets.items() if each.is_outdated],
         )
-        result.confirmed = confirm_revisions(bundle, filled, summary, work.provided.provision, working)
-        pages = {each.subject: has_served(node.root, each.subject) for each in sites}
-        unanswered = (id_ for id_, (state, _) in working.items() if state is CopyState.UNANSWERED)
-        pages |= {id_: True for id_ in unanswered if has_served(node.root, id_)}  # it may hang
-        rollout = bundle.verified.deploy.rollout
-        result.proven = proven_here(rollout, summary, node.name, node.now, failing_pages=pages)
-        if sites:
-            before, redact = (
-                _reported_conditions(node, bundle),
-                _redactor(node, bundle, secret_masker(bundle)),
-            )
-            sites = [redact(with_permitted_run(each, bundle)) for each in sites]
-            sites = [with_reported_run(each, before) for each in sites]
-            result.conditions = with_bounded_excerpts([*result.conditions, *sites])
+        result.confirmed = confirm_revisions(bundle, filled, summary, provided, working)
+        unanswered = {id_ for id_, each in working.items() if each.state is CopyState.UNANSWERED}
+        result.proven = proven_here(deploy.rollout, summary, node.name, node.now, unanswered=unanswered)
+        # A caller's open connection may still lead to a container that drains.
+        draining = {id_ for id_, each in node.state.applied().assignments.items() if each.draining}
+        result.running_versions = {id_: working[id_].version for id_ in working.keys() - draining}
+        record_certificates(node.root, bundle.declaration, result.conditions, provided.passed, approval)
+    # These stay out of `result.failed`, which decides the pull's exit code.
+    if sites := list(page_conditions(watches, summary, runtime)):
+        before, redact = _reported_conditions(node, bundle), _redactor(node, bundle, secret_masker(bundle))
+        sites = [with_reported_run(redact(with_permitted_run(each, bundle)), before) for each in sites]
+        result.conditions = with_bounded_excerpts([*result.conditions, *sites])
 
 
 def _probe_network_and_disks(node: LocalNode, work: StepResults) -> Surroundings:

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import ContainerSpec, Declaration, SiteSpec
+from gitmesh.core.model.front_page import QUICK_PAGE_SECONDS, PageResponse
 from gitmesh.core.model.health import (
     SETTLE_SECONDS,
     Health,
     HealthState,
     HttpCheck,
-    PageResponse,
     TcpCheck,
     health_check_of,
     health_from_uptime,
@@ -110,12 +110,24 @@ class HealthProber:
         return health_from_uptime(uptime, restarts, health_timeout(spec))
 
     def request_site(self, filled: FilledAssignment, site: SiteSpec, limit: float) -> PageResponse | None:
-        """Request the front page once. The next pull does not repeat that."""
+        """Request the front page once. The next glance repeats a request that was quick."""
         with self._state_lock:
             if (instance := self._containers.find_running(filled.id, site.container)) is None:
                 return PageResponse(problem="its container is not running")
-            address = self._probe_address(filled.containers[site.container].spec, site.port, instance)
-        return probe_site(HttpCheck(site.port, site.path, host=site.name), address, limit)
+            spec = filled.containers[site.container].spec
+            address = self._probe_address(spec, site.port, instance)
+        page, check = HttpCheck(site.port, site.path, site.https, site.name), health_check_of(spec)
+        is_checked = isinstance(check, HttpCheck) and check.port == site.port
+        if isinstance(check, HttpCheck) and is_checked and not site.name:
+            page = replace(page, https=check.https)
+        response = probe_site(page, address, limit)
+        if not (site.name or is_checked or (response and response.status)):
+            return PageResponse()  # the port may speak gRPC or TLS, or be unused
+        if response and response.status and limit <= QUICK_PAGE_SECONDS:
+            self.probed.append(
+                ProbeTarget(address, page.port, page.path, page.https, page.host, response.status)
+            )
+        return response
 
     def blocked_ports(self, spec: ContainerSpec, instance: PodmanContainer) -> list[Address]:
         """Probe the container's published ports, and return those whose traffic does not reach it."""

@@ -14,7 +14,8 @@ from pathlib import Path
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.declaration import Declaration, SiteSpec, qualify_image
 from gitmesh.core.model.failed_run import RunOutput
-from gitmesh.core.model.health import Health, HealthState, PageResponse
+from gitmesh.core.model.front_page import PageResponse
+from gitmesh.core.model.health import Health, HealthState
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.paths import is_at_or_below

@@ -70,13 +70,14 @@ class ContainerDetails(Struct, frozen=True):
 
 
 class ProbeTarget(Struct, frozen=True):
-    """A container port that a health check probed. `path` is empty for a TCP check."""
+    """A port that a pull probed. `path` is empty for a TCP check, and a front page has a `status`."""
 
     address: str
     port: int
     path: str = ""
     https: bool = False
     host: str = ""
+    status: int = 0
 
 
 class PodmanSnapshot(Struct, frozen=True):
@@ -119,16 +120,15 @@ class PodmanSnapshot(Struct, frozen=True):
         # Lazy, because a node without port checks does not need these modules.
         from concurrent.futures import ThreadPoolExecutor
 
+        from gitmesh.core.model.front_page import QUICK_PAGE_SECONDS, PageResponse
         from gitmesh.core.model.health import HttpCheck, TcpCheck
-        from gitmesh.host.runtimes.container_probe import probe
+        from gitmesh.host.runtimes.container_probe import probe, probe_site
 
         def still_responds(target: ProbeTarget) -> bool:
-            check = (
-                HttpCheck(target.port, target.path, target.https, target.host)
-                if target.path
-                else TcpCheck(target.port)
-            )
-            return probe(check, target.address).works
+            check = HttpCheck(target.port, target.path, target.https, target.host)
+            if target.status:
+                return probe_site(check, target.address, QUICK_PAGE_SECONDS) == PageResponse(target.status)
+            return probe(check if target.path else TcpCheck(target.port), target.address).works
 
         with ThreadPoolExecutor(MAX_PARALLEL_PROBES) as pool:
             return all(pool.map(still_responds, self.answered))

@@ -1,0 +1,168 @@
+"""Decide whether a service answers, and whether a service that it calls has broken its front page.
+
+A service has a front page at each HTTP port that a visitor or another service uses. A *version* of a called
+service is numbered by the approval in which its node first saw it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from gitmesh.core.model.condition import SITE_GRACE_SECONDS
+
+RUNNING_VERSION = "running-version"
+"""The name under which a called service's version travels with its node's answers."""
+QUICK_PAGE_SECONDS = 2
+"""How long a page may delay every pull."""
+SLOW_PAGE_SECONDS = 30
+"""How long a page may take before it counts as failing."""
+_SLOW_PAGE_REST_SECONDS = 600
+_MAX_BROKEN_VERSIONS = 20
+
+
+class FrontPage(Struct, frozen=True):
+    """A module's `front-page`: the `path` to request, and a server error that is its intended `status`."""
+
+    path: str = "/"
+    status: int | None = None
+
+    def is_error(self, status: int) -> bool:
+        """An API may not implement the request, so 501 does not count."""
+        return status >= 500 and status not in (501, self.status)
+
+
+DEFAULT_FRONT_PAGE = FrontPage()
+
+
+class PageResponse(Struct, frozen=True):
+    """The HTTP `status` of a page, or the `problem` that prevented one. With neither, nothing is known."""
+
+    status: int = 0
+    problem: str = ""
+
+
+class CallResult(Struct, frozen=True):
+    """What a caller's front page has shown about one copy of a service that it calls.
+
+    `judged` is the newest version with a result, and `broken` lists those with which the page kept failing.
+    `since` is when it began to fail. `is_sole_cause` means that the caller had not changed by then.
+    """
+
+    judged: int
+    broken: tuple[int, ...] = ()
+    since: int = 0
+    is_sole_cause: bool = False
+
+
+class CallWatch(Struct, frozen=True):
+    """A `result`, the newest version with which the page `worked`, and the one that is `suspected`."""
+
+    result: CallResult
+    worked: int
+    suspected: int = 0
+    suspected_since: int = 0
+    cleared: int = 0
+    cleared_in: int = 0
+    """The last suspect, and the approval in which the page recovered."""
+
+
+class PageFailure(Struct, frozen=True):
+    """The Unix `time` and the `approval` at which a page began to fail, and whether it `had_answered`."""
+
+    time: int
+    approval: int
+    had_answered: bool
+
+
+class PageWatch(Struct, frozen=True):
+    """The front pages of a service, while it runs the containers and secrets with the digest `version`."""
+
+    version: str = ""
+    has_answered: bool = False
+    status: int = 0
+    """The highest status among its last responses, or 0."""
+    problem: str = ""
+    since: int = 0
+    """When this version began to have a problem."""
+    has_failed: bool = False
+    """Whether a request found the problem after its grace period."""
+    failure: PageFailure | None = None
+    """The start of the problem, which outlasts the version."""
+    slow_at: int = 0
+    slow_in: str = ""
+    """When the page last needed a slow request, and the deployment and versions at that time."""
+    calls: Mapping[str, CallWatch] = field(default_factory=dict)
+
+    def for_version(self, version: str) -> PageWatch:
+        return self if version == self.version else PageWatch(version, failure=self.failure, calls=self.calls)
+
+    def may_wait(self, context: str, now: int) -> bool:
+        """Return whether a pull may wait for a slow page. A new problem is checked again soon."""
+        rest = SITE_GRACE_SECONDS if self.problem and not self.has_failed else _SLOW_PAGE_REST_SECONDS
+        return context != self.slow_in or not 0 <= now - self.slow_at < rest
+
+
+def with_response(watch: PageWatch, response: PageResponse, approval: int, now: int) -> PageWatch:
+    """Record the worst response of the service's pages."""
+    if not response.problem:
+        answers = replace(
+            watch, has_answered=watch.has_answered or bool(response.status), status=response.status
+        )
+        return replace(answers, problem="", since=0, has_failed=False, failure=None)
+    since = min(watch.since or now, now)
+    return replace(
+        watch,
+        status=0,
+        problem=response.problem,
+        since=since,
+        has_failed=now - since >= SITE_GRACE_SECONDS,
+        failure=watch.failure or PageFailure(now, approval, watch.has_answered),
+    )
+
+
+def with_called_versions(watch: PageWatch, versions: Mapping[str, int], approval: int, now: int) -> PageWatch:
+    """Judge the `versions` of the called copies, which ran before the page's last request. 0 is unknown."""
+    calls = {}
+    for id_, version in versions.items():
+        call = _with_late_repair(watch.calls.get(id_, CallWatch(CallResult(0), 0)), version)
+        if watch.failure is None:
+            calls[id_] = _after_success(call, version, approval)
+        elif id_ in watch.calls:  # a page that has never worked with a service shows nothing about it
+            calls[id_] = _after_failure(call, version, watch.failure, now)
+    return replace(watch, calls=calls)
+
+
+def _with_late_repair(call: CallWatch, version: int) -> CallWatch:
+    """Blame the cleared version again if its successor may have served before it was announced."""
+    if not 0 < call.cleared < version <= call.cleared_in:
+        return call
+    result = replace(call.result, broken=(*call.result.broken, call.cleared))
+    return replace(call, result=result, cleared=0, cleared_in=0)
+
+
+def _after_success(call: CallWatch, version: int, approval: int) -> CallWatch:
+    broken = {*call.result.broken, call.suspected} - {0, version}
+    if call.suspected and call.suspected == version:
+        call = replace(call, cleared=version, cleared_in=approval)
+    result = CallResult(max(call.result.judged, version), tuple(sorted(broken)[-_MAX_BROKEN_VERSIONS:]))
+    return replace(call, result=result, worked=max(call.worked, version), suspected=0, suspected_since=0)
+
+
+def _after_failure(call: CallWatch, version: int, failure: PageFailure, now: int) -> CallWatch:
+    """Suspect a version that was published before the failure, and its successors until the page works."""
+    result = call.result
+    if not (call.suspected or call.worked < version <= failure.approval):
+        return replace(call, result=replace(result, judged=max(result.judged, version)))
+    broken = {*result.broken}
+    if version > call.suspected:
+        broken.update(filter(None, [call.suspected]))
+        call = replace(call, suspected=version, suspected_since=now)
+    judged = result.judged
+    if now - call.suspected_since >= SITE_GRACE_SECONDS:
+        judged = call.suspected
+        broken.add(judged)
+    newest = tuple(sorted(broken)[-_MAX_BROKEN_VERSIONS:])
+    return replace(call, result=CallResult(judged, newest, failure.time, failure.had_answered))
