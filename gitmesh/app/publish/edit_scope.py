@@ -146,7 +146,7 @@ def affected_services(clone: OperatorClone, paths: Collection[str], base: str = 
     old, new = read_revisions(old_files), read_revisions(new_files)
     altered, providers = altered_revisions(old, new).keys(), asked_providers(old, new)
     kept = (providers - altered) & old.keys() & new.keys()
-    only_serving = {id_ for id_ in kept if old[id_].consumer_files.files == new[id_].consumer_files.files}
+    only_serving = {id_ for id_ in kept if old[id_].consumer_files == new[id_].consumer_files}
     return EditScope(
         _names_to_await({*altered, *providers}, only_serving, paths, before.mesh, after.mesh), only_serving
     )

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from hashlib import sha256
 from ipaddress import ip_network
 
 from msgspec import Struct
+from msgspec.json import encode
 from msgspec.structs import replace
 
 from gitmesh.core.contract.compatibility import connection_aliases
@@ -19,6 +21,7 @@ from gitmesh.core.declare.route_spec import (
     declared_asks,
     health_hosts,
 )
+from gitmesh.core.definition.reads import tree_references
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.declaration import (
     AssignmentSpec,
@@ -27,12 +30,14 @@ from gitmesh.core.model.declaration import (
     FillableText,
     JobSpec,
 )
+from gitmesh.core.model.format_versions import awaits_upgrade
 from gitmesh.core.model.http_service import HTTP_SERVICE, is_service_contract, provision_of
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.isolation import Destination
 from gitmesh.core.model.lead_alias import NO_ALIAS, LeadAlias
 from gitmesh.core.model.mesh import (
     Assignment,
+    Module,
     ProviderKind,
 )
 from gitmesh.core.model.schedule import RELEASE, in_zone
@@ -146,12 +151,31 @@ def build_assignment_spec(
         outbound=assignment.outbound and tuple(str(ip_network(each)) for each in assignment.outbound),
         stopped=assignment.stopped,
         disposable=assignment.disposable is not None,
+        templates=""
+        if awaits_upgrade(mesh.gitmesh)
+        else _digest_templates(resolution.reader, assignment, module),
         health_hosts=health_hosts(resolution.reader, own_bindings, containers),
     )
     callers = (
         clients.get((assignment.id, HTTP_SERVICE), ()) if is_service_contract(mesh, HTTP_SERVICE) else ()
     )
     return with_pages(spec, resolution.reader, assignment, own_bindings, callers)
+
+
+def _digest_templates(reader: FieldReader, assignment: Assignment, module: Module) -> str:
+    """Return a digest of the per-consumer files' definitions and own values, or "" without any."""
+    found: list[object] = []
+    for unit in module.runs:
+        used = [each for name, each in unit.when.items() if (assignment.id, name) in reader.bindings]
+        files = [*unit.files.items(), *(entry for part in used for entry in part.files.items())]
+        templated = {path for path, content in files if content.each}
+        for path, content in (each for each in files if each[0] in templated):
+            reads = tree_references({"path": path, "text": content.text, "tree": content.tree})
+            own = (each for each in reads if (assignment.id, each.requirement) in reader.bindings)
+            values = [reader.text((each,), assignment.id) for each in own]
+            body = (content.format, content.text, content.tree, module.sources.get(content.source))
+            found.append((unit.name, path, content.each, content.owner, content.mode, body, values))
+    return sha256(encode(found)).hexdigest()[:16] if found else ""
 
 
 def _merge_job_mounts(

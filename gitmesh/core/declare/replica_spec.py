@@ -50,6 +50,7 @@ def build_replica_spec(local: AssignmentSpec, lead_id: str, lead: AssignmentSpec
         front_page=local.front_page,
         called=local.called,
         caller_nodes=local.caller_nodes,
+        templates=local.templates,
         connects=local.connects,
         outbound=local.outbound,
         guards=local.guards,

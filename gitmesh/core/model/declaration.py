@@ -469,6 +469,8 @@ class AssignmentSpec(Struct, frozen=True):
     """The copies of the services that it calls. Its pages judge each of their versions."""
     caller_nodes: tuple[str, ...] = ()
     """The nodes that must be told which of its versions runs."""
+    templates: str = ""
+    """A digest of what its per-consumer files are made from, apart from the consumers."""
     lead_alias: LeadAlias = NO_ALIAS
     lead_only: tuple[str, ...] = ()
     """The containers that follow the jobs. A replica lists them too, because it may be a former lead."""
@@ -504,14 +506,22 @@ def without_lead_only(spec: AssignmentSpec) -> AssignmentSpec:
 
 
 def runs_differently(old: AssignmentSpec | None, new: AssignmentSpec | None) -> bool:
-    """Return whether two specs differ in more than the pages that decide their outcome."""
+    """Return whether two specs differ in more than what only decides their outcome."""
     if old is None or new is None:
         return old is not new
-    return without_pages(old) != without_pages(new)
+    return without_outcome_keys(old) != without_outcome_keys(new)
 
 
-def without_pages(spec: AssignmentSpec) -> AssignmentSpec:
-    return replace(spec, site=None, more_sites=(), front_page=DEFAULT_FRONT_PAGE, called=(), caller_nodes=())
+def without_outcome_keys(spec: AssignmentSpec) -> AssignmentSpec:
+    return replace(
+        spec,
+        site=None,
+        more_sites=(),
+        front_page=DEFAULT_FRONT_PAGE,
+        called=(),
+        caller_nodes=(),
+        templates="",
+    )
 
 
 class StampSpec(Struct, frozen=True):

@@ -20,22 +20,13 @@ from msgspec import Struct, field
 from gitmesh.core.model.backup import is_backup_password
 from gitmesh.core.model.declaration import MESH_MODULE
 from gitmesh.core.model.http_service import HTTP_SERVICE
-from gitmesh.core.model.identity import dns_label
 from gitmesh.core.model.ids import assignment_of, module_of
 from gitmesh.core.model.mesh import Json
 
 _TRANSFER_PROGRESS = ("moving", "bring", "ran-as", "stamps", "awaits-lead", "lead-alias")
 _IMAGE_HISTORY = ("upgrade-images", "abandoned-images", "release-images")
-_DERIVED_FROM_REQUESTS = (
-    "needs",
-    "checks",
-    "guards",
-    "health-hosts",
-    "site",
-    "more-sites",
-    "called",
-    "caller-nodes",
-)
+_PAGES = ("site", "more-sites", "called", "caller-nodes")
+_DERIVED_FROM_REQUESTS = ("needs", "checks", "guards", "health-hosts", *_PAGES)
 _NOT_OF_COPY = (*_TRANSFER_PROGRESS, *_IMAGE_HISTORY, *_DERIVED_FROM_REQUESTS)
 """The controller changes these without a commit, or they follow from other keys once a format has them."""
 _NOT_OF_DIRECTORY = ("moving", "lost", "moved", "earlier", "came", "unconfirmed", "left")
@@ -45,7 +36,6 @@ IMAGE_LISTS = ("/opt/mesh/deployed", "/opt/mesh/backed-up")
 """The files in which the bundled registry's clean-up receives the images of all other services."""
 _HOST_ASKS = ("name", "aliases", "redirects")
 _SECRET_HOLE = re.compile(rb'"secret":"([a-z0-9@.-]+)"')
-_WORD, _ESCAPE = re.compile(r"[^\W_]+"), re.compile(r"\\.")
 _DIGEST_LENGTH = 16
 _MALFORMED = (msgspec.DecodeError, ValueError, RecursionError, AttributeError, KeyError, TypeError)
 
@@ -65,48 +55,14 @@ class RevisionPart(StrEnum):
     TRANSFERS = "transfers"
 
 
-class ConsumerFiles(Struct, frozen=True):
-    """Digests of a provider's per-consumer `files` by unit and path, and of its `consumers` by identity.
-
-    No published document has the files' templates, so an edit of one shows only in what it has produced.
-    """
-
-    files: Mapping[str, str] = field(default_factory=dict)
-    consumers: Mapping[str, str] = field(default_factory=dict)
-    folder_words: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    """The words in the paths and contents of each folder's files."""
-    consumer_words: frozenset[str] = frozenset()
-
-    def __or__(self, other: ConsumerFiles) -> ConsumerFiles:
-        both = {name: each | self.folder_words.get(name, set()) for name, each in other.folder_words.items()}
-        return ConsumerFiles(
-            files={**self.files, **other.files},
-            consumers={**self.consumers, **other.consumers},
-            folder_words={**self.folder_words, **both},
-            consumer_words=self.consumer_words | other.consumer_words,
-        )
-
-    def has_other_template(self, old: ConsumerFiles) -> bool:
-        """Return whether a file differs in a way that the consumers' changes do not explain."""
-        changed = _differing_keys(old.consumers, self.consumers)
-        identities = sorted({*old.consumers, *self.consumers}, key=lambda each: (-len(each), each))
-        for path in _differing_keys(old.files, self.files):
-            name = dns_label(path.rpartition("/")[2])
-            owner = next((each for each in identities if dns_label(each) in name), None)
-            if not changed or (owner and owner not in changed):
-                return True
-        # If every consumer has changed too, only a word that none of them supplies reveals the edit.
-        supplied = old.consumer_words | self.consumer_words
-        folders = old.folder_words.keys() & self.folder_words.keys()
-        return any((old.folder_words[each] ^ self.folder_words[each]) - supplied for each in folders)
-
-
 class CopyRevision(Struct, frozen=True):
     """The `digest` of one copy's declaration, with the facts about it that a history shows."""
 
     digest: str
     without_connections: str
     """The digest that it would have before format 0.4.0, which added `connects` to every service."""
+    templates: str
+    """The digest of the templates of its per-consumer files, which the other two omit."""
     lead: str
     images: Mapping[str, str]
     """By container. Those with a port come first, and their sidecars after them."""
@@ -136,7 +92,7 @@ class Revision(Struct):
     served: dict[tuple[str, str], str] = field(default_factory=dict)
     """A digest of what it serves, by its consumer's requirement and the digest of that request."""
     transfers: set[str] = field(default_factory=set)
-    consumer_files: ConsumerFiles = field(default_factory=ConsumerFiles)
+    consumer_files: frozenset[str] = frozenset()
     """These are in no copy's digest, because a new consumer is no change of its provider."""
     declares_connections: bool = False
 
@@ -145,7 +101,9 @@ class Revision(Struct):
         copies, secrets = self.copies.keys() & old.copies.keys(), self.secrets.keys() & old.secrets.keys()
         digest = attrgetter("digest" if old.declares_connections else "without_connections")
         has_other_spec = any(digest(self.copies[id_]) != digest(old.copies[id_]) for id_ in copies)
-        has_other_template = bool(copies) and self.consumer_files.has_other_template(old.consumer_files)
+        # A deployment in an earlier format has no digest of the templates.
+        templates = [(self.copies[id_].templates, old.copies[id_].templates) for id_ in copies]
+        has_other_template = any(new and was and new != was for new, was in templates)
         is_altered = {
             RevisionPart.CONFIG: has_other_spec or has_other_template,
             RevisionPart.COPIES: self.copies.keys() != old.copies.keys(),
@@ -214,7 +172,7 @@ def read_revisions(files: Mapping[str, bytes]) -> dict[str, Revision]:
             spec = bytes(document.assignments[provider])
             _add_requests(revisions, provider, spec)
             if provider in revisions:
-                revisions[provider].consumer_files |= _decode_consumer_files(spec)
+                revisions[provider].consumer_files |= _digest_consumer_files(spec)
         secrets |= document.secrets if path.split("/")[2].startswith("slice") else {}
     _add_secrets(revisions, secrets)
     return revisions
@@ -279,10 +237,12 @@ def _add_secrets(revisions: dict[str, Revision], secrets: Mapping[str, _Secret])
 def _read_copy(blob: bytes) -> CopyRevision | None:
     with suppress(*_MALFORMED):
         spec = own_spec(msgspec.json.decode(blob))
+        templates = spec.pop("templates", "")
         containers = sorted(spec.get("containers", {}).items(), key=lambda each: not each[1].get("publish"))
         return CopyRevision(
             digest=_digest(spec),
             without_connections=_digest(_without(spec, ("connects",))),
+            templates=str(templates),
             lead=str(spec.get("lead", "")),
             images={name: str(each.get("image", "")) for name, each in containers},
             is_stopped=bool(spec.get("stopped")),
@@ -291,36 +251,23 @@ def _read_copy(blob: bytes) -> CopyRevision | None:
     return None
 
 
-def read_consumer_files(spec: Json) -> ConsumerFiles:
-    """Return the per-consumer files of an encoded `AssignmentSpec`, or of its share in a document's part."""
-    jobs = {f"{name}.job": each["spec"] for name, each in spec.get("jobs", {}).items()}
-    is_part = "as" not in spec  # it has only such files, and does not repeat their folders
-    files = {
-        f"{name}:{path}": file
-        for name, unit in (spec.get("containers", {}) | jobs).items()
-        for path, file in unit.get("files", {}).items()
-        if is_part or path.rpartition("/")[0] in unit.get("folders", ())
-    }
-    requests: dict[str, list[Json]] = {}
-    for provision in spec.get("provides", {}).values():
-        for each in provision.get("consumers", ()):
-            requests.setdefault(str(each["as"]), []).append(each)
-    folders: dict[str, dict[str, Json]] = {}
-    for path, file in files.items():
-        folders.setdefault(path.rpartition("/")[0], {})[path] = file
-    return ConsumerFiles(
-        files={path: _digest(each) for path, each in files.items()},
-        consumers={identity: _digest(each) for identity, each in requests.items()},
-        folder_words={name: _words(each) for name, each in folders.items()},
-        consumer_words=_words(requests),
-    )
-
-
 @lru_cache(maxsize=4096)
-def _decode_consumer_files(blob: bytes) -> ConsumerFiles:
+def _digest_consumer_files(blob: bytes) -> frozenset[str]:
+    """Return a digest of each per-consumer file in an `AssignmentSpec`, or in a document's part."""
     with suppress(*_MALFORMED):
-        return read_consumer_files(msgspec.json.decode(blob))
-    return ConsumerFiles()
+        spec = msgspec.json.decode(blob)
+        units = (
+            *spec.get("containers", {}).values(),
+            *(each["spec"] for each in spec.get("jobs", {}).values()),
+        )
+        is_part = "as" not in spec  # it has only such files, and does not repeat their folders
+        return frozenset(
+            _digest((path, file))
+            for unit in units
+            for path, file in unit.get("files", {}).items()
+            if is_part or path.rpartition("/")[0] in unit.get("folders", ())
+        )
+    return frozenset()
 
 
 @lru_cache(maxsize=4096)
@@ -359,16 +306,8 @@ def _with_own_files(container: Json) -> Json:
     }
 
 
-def _differing_keys(old: Mapping[str, str], new: Mapping[str, str]) -> set[str]:
-    return {key for key, _ in old.items() ^ new.items()}
-
-
 def _without(value: Json, keys: Container[str]) -> dict[str, Json]:
     return {key: each for key, each in value.items() if key not in keys}
-
-
-def _words(value: Json) -> frozenset[str]:
-    return frozenset(_WORD.findall(_ESCAPE.sub(" ", msgspec.json.encode(value).decode())))
 
 
 def _digest(value: Json) -> str:

@@ -25,7 +25,7 @@ from gitmesh.core.model.declaration import (
     Hole,
     LoginHole,
     SecretHole,
-    without_pages,
+    without_outcome_keys,
 )
 from gitmesh.core.model.image_versions import shown_image
 from gitmesh.core.model.literal_text import label_false_holes
@@ -61,7 +61,13 @@ def assignment_facts(spec: AssignmentSpec) -> Iterator[Fact]:
         yield from leaf_facts(encode(job), part, ("spec",))
     # Start-up dependencies, credential checks, the release history and the probed pages confer no privilege.
     rest = replace(
-        without_pages(spec), directories={}, containers={}, jobs={}, needs=(), checks={}, release_images=()
+        without_outcome_keys(spec),
+        directories={},
+        containers={},
+        jobs={},
+        needs=(),
+        checks={},
+        release_images=(),
     )
     yield from leaf_facts(encode(rest), "")
 

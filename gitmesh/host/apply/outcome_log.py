@@ -17,7 +17,7 @@ from gitmesh.core.model.front_page import DEFAULT_FRONT_PAGE, PageWatch
 from gitmesh.core.model.frozen_text import SECRET_PART
 from gitmesh.core.model.health import AssignmentHealth
 from gitmesh.core.model.ids import module_of
-from gitmesh.core.model.revision import ConsumerFiles, copy_digest, read_consumer_files
+from gitmesh.core.model.revision import copy_digest
 from gitmesh.core.model.service_outcomes import MAX_OUTCOMES, ConfigOutcome, ConfigResult, failure_reason
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.summary import ApplySummary
@@ -52,8 +52,6 @@ class _LoggedConfig(Struct, frozen=True):
     """Why its site is not known to have served. It causes no rollback or restart."""
     has_site_failed: bool = False
     """Whether its site keeps failing. If it has served, that is an outage, which its history omits."""
-    consumer_files: ConsumerFiles | None = None
-    """Only in the newest configuration, and None if an earlier release has logged it."""
 
     @property
     def reported(self) -> ConfigOutcome:
@@ -211,18 +209,14 @@ def _add_approval(
     log: list[_LoggedConfig], spec: AssignmentSpec, digest: str, approval: int, now: int
 ) -> None:
     """Extend the last entry to `approval`, or add an entry if the configuration has changed."""
-    config, files = _fingerprint(spec), read_consumer_files(codec.encode(spec))
-    logged = log[-1].consumer_files if log else None
-    has_other_template = logged is not None and files.has_other_template(logged)
+    config = _fingerprint(spec)
     # Releases before 0.7.0 stored a longer fingerprint, which only the filled version's digest can match.
     is_inherited = bool(log) and len(log[-1].config) > len(config) and digest in ("", log[-1].digest)
-    if is_inherited or (log and log[-1].config == config and not has_other_template):
+    if is_inherited or (log and log[-1].config == config):
         log[-1] = replace(log[-1], config=config, outcome=replace(log[-1].outcome, last=approval))
     else:
         outcome = ConfigOutcome(approval, approval, ConfigResult.UNKNOWN, now, with_secrets=0)
         log.append(_LoggedConfig(config, outcome, disposable=spec.disposable))
-    log[:-1] = (replace(each, consumer_files=None) for each in log[:-1])
-    log[-1] = replace(log[-1], consumer_files=files)
     if spec.stopped and spec.site:
         log[-1] = replace(log[-1], site=_STOPPED)
 

@@ -53,6 +53,7 @@ def test_a_source_file_alters_the_revision(source):
     "edit",
     [
         {PATH: {"text": "other"}},
+        {PATH: {"text": f"{TEMPLATE['text']};"}},
         {PATH: {"text": None, "json": {"user": "${consumer:as}"}}},
         {PATH: {"mode": "0640"}},
         {PATH: {"owner": "5:5"}},
