@@ -13,7 +13,7 @@ from tests.simulation.oracle.convergence import differences, unfinished_work
 from tests.simulation.oracle.effects import lacks_certificate
 from tests.simulation.oracle.intent import PREVIEW
 from tests.simulation.oracle.ledger import Check, Falsehood
-from tests.simulation.oracle.truth import BAD_JOB, CRASHES, ERRORS, NODES
+from tests.simulation.oracle.truth import BAD_JOB, CRASHES, ERRORS, INCOMPATIBLE, NODES
 from tests.simulation.scene import Scene
 from tests.simulation.steps import look_at_status
 
@@ -117,7 +117,7 @@ def _is_repair(advice: str) -> bool:
 
 def _broken_parts(scene: Scene, service: str) -> Iterator[str]:
     for name, value in scene.tip.services[service].parts.items():
-        if any(marker in str(value) for marker in (CRASHES, ERRORS, BAD_JOB)):
+        if any(marker in str(value) for marker in (CRASHES, ERRORS, INCOMPATIBLE, BAD_JOB)):
             yield name
 
 

@@ -86,6 +86,7 @@ def _bad_changes(scene: Scene) -> Iterator[str]:
     occurred = {
         "crash": any(each.settings.crashes_on(each.node) for each in started),
         "failing page": any(each.is_alive and not each.answers for each in started),
+        "broken call": any(each.broken_calls for each in truth.moments),
         "failing release job": truth.failed_jobs,
         "no certificate": any(NO_CERTIFICATE in host for each in truth.moments for host in each.routes),
     }

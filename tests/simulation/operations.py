@@ -153,6 +153,16 @@ def edit_template(main: Commit, template: str):
     return Request(wish={"monitor": {"lead": "sparta", "template": template}}, edits=edits)
 
 
+@operation("api_version", weight=0)
+def release_api(main: Commit, version: str):
+    """The first release adds the private service and the site that calls it."""
+    if main.services["api"].lead:
+        return set_image(main, "api", version)
+    edits = _assignments({"sparta/api": "{}", "athens/front": "values: {web.name: front.example.org}"})
+    wish = {"api": {"lead": "sparta", "version": version}, "front": {"lead": "athens"}}
+    return Request(wish=wish, edits={**edits, **edit_image(main, "api", version).edits})
+
+
 def _assignments(texts: Mapping[str, str]) -> dict[str, Callable[[str], str]]:
     return {f"assignments/{path}.yaml": lambda _, text=text: f"{text}\n" for path, text in texts.items()}
 

@@ -28,6 +28,7 @@ from tests.simulation.oracle.truth import (
     CONTROLLER,
     CRASHES,
     ERRORS,
+    INCOMPATIBLE,
     NO_CERTIFICATE,
     NODES,
     SLOW_JOB,
@@ -46,7 +47,11 @@ _CASTS = (
     ["shop", "wiki"],
     ["shop", "wiki", "finder", "blog"],
 )
-_GUESTS = {5: ("edit-template", ["monitor"])}
+_GUESTS = {
+    5: ("edit-template", ["monitor"]),
+    6: ("release-api", ["api"]),
+    7: ("release-api", ["api", "front"]),
+}
 """By a seed's tens digit, an operation that adds its own services, and the cast of that seed."""
 
 
@@ -107,6 +112,9 @@ class Dice:
 
     def version(self) -> str:
         return self._value("1.", CRASHES, ERRORS, ERRORS, BAD_JOB, SLOW_JOB, SLOW_START)
+
+    def api_version(self) -> str:
+        return self._value("1.", ERRORS, INCOMPATIBLE, INCOMPATIBLE)
 
     def _value(self, prefix: str, *faults: str) -> str:
         fault = f"-{self._source.choice(faults)}" if self._source.random() < self._risk else ""

@@ -38,21 +38,33 @@ def revert_secret(history):
 # --- Green comments ---
 
 
-@planted("first page", "green-comment.page-fails")
+@planted("first page", "green-comment.page-fails", OTHERS)
 def first_page(history, lie):
-    copy = SHOP if lie else "seeker@athens"
-    commit = history.push(copy.partition("@")[0], lead="athens", version="2-errors")
-    history.start(copy)
+    commit = history.push("seeker", lead="athens", version="2-errors" if lie else "2")
+    history.start("seeker@athens")
     history.comment(commit, GREEN)
 
 
-@planted("reopened preview", "green-comment.page-fails")
-def reopened_preview(history, lie):
-    history.open_preview("1")
-    if not lie:
-        history.push(PREVIEW, lead="")
-        history.stop(f"{PREVIEW}@sparta")
-    history.comment(history.open_preview("2-errors"), GREEN)
+@planted("caller's page", "green-comment.breaks-caller", OTHERS)
+def callers_page(history, lie):
+    history.comment(history.release_called("2-incompatible" if lie else "2"), GREEN)
+
+
+@planted("new caller", "green-comment.breaks-caller")
+def new_caller(history, lie):
+    history.comment(history.release_called("2-incompatible", is_new_call=not lie), GREEN)
+
+
+@planted("broken call", "red-comment.innocent")
+def broken_call(history, lie):
+    history.release_called("2-incompatible")
+    history.comment(history.push("shop" if lie else "wiki", title="t1"), RED)
+
+
+@planted("later change of a broken caller", "revert-advice.innocent", OTHERS)
+def later_change_of_a_broken_caller(history, lie):
+    history.release_called("2-incompatible")
+    history.comment(history.push("wiki", title="t1"), RED + "\ngit revert c2" * lie)
 
 
 @planted("following preview", "green-comment.not-started")

@@ -14,7 +14,7 @@ from tests.simulation.schedule import Dice, generate_schedule
 from tests.simulation.steps import STEPS
 
 pytestmark = pytest.mark.integration
-FIXED_SEEDS = (*range(sum(bool(each.weight) for each in OPERATIONS.values())), 44, 102, 50)
+FIXED_SEEDS = (*range(sum(bool(each.weight) for each in OPERATIONS.values())), 44, 102, 50, 61)
 """One seed favours each operation. 44 and 102 add a forge's return, `hand` and a failing release job."""
 CI_SEEDS = (9, 10, 11, 12, 23, 44)
 """The fixed seeds that fit into CI. Together, they draw almost every operation."""
@@ -25,6 +25,7 @@ BEFORE = {
     "supply-secret": [["supply-secret", "finder", "before"]],
     "open-or-close-preview": [["open-or-close-preview", "1.0"]],
     "edit-template": [["edit-template", "before"]],
+    "release-api": [["release-api", "1.0"]],
 }
 """What an operation needs first, or needs to reach all of its commands."""
 FAULTS = (

@@ -256,6 +256,20 @@ def later_failure(history, lie):
     listed(history, (SHOP, bad, "failed", "changed"), (SHOP, good, "failed" if lie else "healthy", "changed"))
 
 
+@planted("certificate", "history-outcome.no-certificate", OTHERS)
+def certificate(history, lie):
+    commit = history.push("shop", host="nocert.org")
+    history.truth.routes["nocert.org"] = ()
+    report(history)
+    listed(history, (SHOP, commit, "healthy" if lie else "unknown", "changed"))
+
+
+@planted("broken caller", "history-outcome.breaks-caller", OTHERS)
+def broken_caller(history, lie):
+    commit = history.release_called("2-incompatible")
+    listed(history, ("finder@sparta", commit, "healthy" if lie else "failed", "changed"))
+
+
 # --- Outages ---
 
 

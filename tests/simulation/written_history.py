@@ -62,6 +62,17 @@ class WrittenHistory:
         self.start(f"{PREVIEW}@sparta")
         return commit
 
+    def release_called(self, version: str, *, is_new_call: bool = False) -> Commit:
+        """Let `wiki` call a new release of `finder`."""
+        self.truth.reports += [] if is_new_call else [("athens", self.truth.now)]
+        self.truth.containers["wiki@athens", "main"] = replace(
+            self.container("wiki@athens"), backend=("sparta", 81)
+        )
+        commit = self.push("finder", version=version)
+        self.truth.containers["finder@sparta", "main"] = replace(self.container("finder@sparta"), port=81)
+        self.truth.record()
+        return commit
+
     def container(self, copy: str, **values: str) -> Container:
         intent = self.main.tip.services.get(copy.partition("@")[0], Intent())
         return Container(copy, replace(intent.settings, **values), port=80)

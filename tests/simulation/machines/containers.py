@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -117,7 +118,8 @@ class _Runtime(FilesRuntime):
         container = self._engine.truth.containers.get((filled.id, site.container))
         if container is None or not container.is_alive:
             return PageResponse(problem=f"port {site.port}: Connection refused")
-        return PageResponse(200 if container.answers else 500)
+        is_broken = filled.id in self._engine.truth.present.broken_calls
+        return PageResponse(200 if container.answers and not is_broken else 500)
 
 
 class _ReleaseRunner:
@@ -181,4 +183,6 @@ def _as_started(copy: str, container) -> Container:
         template=next((text for path, text in files.items() if path.startswith("/etc/watch/")), ""),
     )
     port = next((each.port for each in container.spec.publish), 0)
-    return Container(copy, settings, files.get("/token", ""), port)
+    url = urlsplit(variables.get("BACKEND", ""))
+    backend = (url.hostname.partition(".")[0], url.port) if url.hostname else None
+    return Container(copy, settings, files.get("/token", ""), port, backend=backend)

@@ -9,6 +9,7 @@
 | `blog` | A site and start-first updates. Operations add it to staging, where it can have a preview. |
 | `caller` | The address of `shop`. An operation adds it. |
 | `monitor` | A file for each consumer, from a template. An operation adds it with its consumer, `watched`. |
+| `api` | An HTTP port without a route. An operation adds it with `front`, a site that calls it. |
 
 delphi also runs the controller, the vault and the edge.
 """
@@ -108,6 +109,8 @@ _MODULES = {
     "seeker": (_PROVIDER, "", ""),
     "caller": (_CALLER, "", ""),
     "monitor": (_WORKER, "", _MONITOR),
+    "api": (_WORKER, "  http: {host: port, listens: 8080}", "    publish: [http]"),
+    "front": (_SITE, "  api: {module: http-service}", "      BACKEND: '${api:url}'"),
     "watched": (_WORKER, "  watch: {module: watch}", ""),
 }
 _ASSIGNMENTS = {

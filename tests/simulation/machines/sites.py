@@ -80,7 +80,8 @@ class Caddy:
             return SimpleNamespace(status=502, headers=headers)
         # Caddy chooses any copy that passes its health check. This one always chooses the first.
         return SimpleNamespace(
-            status=200 if reached[0].answers else 500, headers={**headers, "Content-Type": ""}
+            status=200 if present.page_answers(reached[0].copy) else 500,
+            headers={**headers, "Content-Type": ""},
         )
 
 

@@ -11,18 +11,19 @@ from dataclasses import replace
 
 from tests.simulation.oracle.copies import Copy, Statement
 from tests.simulation.oracle.effects import (
+    OF_PAGES,
     changed_together,
     changed_values,
     ever,
     explains_failure,
     has_new_token,
     has_reverted_secret,
-    has_values,
     lacked_by_previous,
     may_have_caused_failure,
     served_since,
     unmet_parts,
     why_not_reached,
+    why_not_run,
     why_not_superseded,
 )
 from tests.simulation.oracle.intent import SERVICES, Commit
@@ -142,10 +143,8 @@ def _runs(copy: Copy) -> Iterator[Falsehood]:
 
 
 def _is_live(copy: Copy) -> Iterator[Falsehood]:
-    served = served_since(copy.ledger, copy.since, copy.id)
-    changed = [each for each in served if each.is_alive and has_values(each, copy.new)]
-    if changed and not any(each.answers for each in changed):
-        yield Falsehood("page-fails", f"the front page of {copy.id} fails")
+    unmet = why_not_run(copy.ledger, copy.since, copy.id, copy.new)
+    yield from (each for each in unmet if each.kind in OF_PAGES)
     yield from _runs(copy)
 
 

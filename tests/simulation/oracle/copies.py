@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from tests.simulation.oracle.effects import Values, has_values, why_not_gone, why_not_run
+from tests.simulation.oracle.effects import OF_PAGES, Values, has_values, why_not_gone, why_not_run
 from tests.simulation.oracle.ledger import Falsehood, Ledger
 from tests.simulation.oracle.truth import Container
 
@@ -25,7 +25,7 @@ class Copy:
     def runs_change(self) -> Iterator[Falsehood]:
         # Excuse "applied page": this says nothing about its front page.
         unmet = why_not_run(self.ledger, self.since, self.id, self.new)
-        return (each for each in unmet if each.kind != "page-fails")
+        return (each for each in unmet if each.kind not in OF_PAGES)
 
     def serves_previous(self) -> Iterator[Falsehood]:
         # Excuse "same settings": without `new` ones, the oracle cannot tell the two versions apart.
@@ -43,7 +43,8 @@ class Copy:
         return self._unless_ever(holds, "started", "has started the change")
 
     def is_down(self) -> Iterator[Falsehood]:
-        return self._unless_ever(lambda each: not (each and each.answers), "not-down", "has been working")
+        if all(each.page_answers(self.id) for each in self.ledger.truth.moments[self.since :]):
+            yield Falsehood("not-down", f"{self.id} has been working")
 
     def is_gone(self) -> Iterator[Falsehood]:
         return why_not_gone(self.ledger, self.since, self.id)
@@ -55,12 +56,17 @@ class Copy:
         broken = (each for each in (*given_up, *truth.started_since(self.since)) if each.is_broken)
         # Excuse "failed release": nor does it run the release job of that version again.
         jobs = (each for each in truth.failed_jobs if each.settings.version == self.new.get("version"))
-        if all(each.copy != self.id for each in (*broken, *jobs)):
+        if all(each.copy != self.id for each in (*broken, *jobs, *self._ends_of_broken_calls())):
             yield Falsehood("nothing-failed", f"{self.id} has not failed with {dict(self.new)}")
 
     def is_unconfirmed(self) -> Iterator[Falsehood]:
         # Excuse "doubt": it is never false. The convergence check makes sure that it ends.
         return iter(())
+
+    def _ends_of_broken_calls(self) -> Iterator[Container]:
+        for index, moment in enumerate(self.ledger.truth.moments):
+            ends = (end for copy, each in moment.broken_calls.items() for end in (moment.serving[copy], each))
+            yield from (each for each in ends if index >= self.since or has_values(each, self.new))
 
     def _unless_ever(
         self, holds: Callable[[Container | None], bool], kind: str, text: str

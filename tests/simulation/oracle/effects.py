@@ -16,6 +16,8 @@ from tests.simulation.oracle.truth import NO_CERTIFICATE, NODES, Container, Mome
 
 _CALLER, _OF_ADDRESS = "caller", {"lead", "replicas", "host"}
 """The service that calls `shop`, and the parts of `shop` that decide the address which it gets."""
+OF_PAGES = ("page-fails", "breaks-caller")
+"""The kinds of falsehood about a container that runs."""
 Values = Mapping[str, str]
 """Some of a container's settings, by name."""
 
@@ -57,8 +59,10 @@ def why_not_run(ledger: Ledger, since: int, copy: str, values: Values) -> Iterat
             if has_failed
             else _never_served(ledger, since, copy, values)
         )
-    elif not any(each.answers for each in alive) and _has_answered_before(ledger, alive[0], since):
-        yield Falsehood("page-fails", f"{described} broke its front page")
+    elif not (answered := _moments_of_answer(ledger, since, copy, values)):
+        yield Falsehood("page-fails", f"the front page of {described} never answered")
+    elif all(_breaks_caller(ledger, each, copy) for each in answered):
+        yield Falsehood("breaks-caller", f"{described} broke the front page of its caller")
 
 
 def _never_served(ledger: Ledger, since: int, copy: str, values: Values) -> Falsehood:
@@ -72,21 +76,19 @@ def _never_served(ledger: Ledger, since: int, copy: str, values: Values) -> Fals
     return Falsehood(kind, f"{copy} never served with {dict(values)}")
 
 
-def _has_answered_before(ledger: Ledger, container: Container, since: int) -> bool:
-    # Excuse "first page": some APIs answer 500 there, so only a page that has worked is known to be broken.
-    # Excuse "reopened preview": a closed preview leaves nothing behind, so it has no past.
-    opened = _last_removal_of_preview(ledger, container, since) if container.service == PREVIEW else 0
-    earlier = served_since(ledger, opened, container.copy)
-    return any(each.answers for each in earlier[: earlier.index(container)])
+def _moments_of_answer(ledger: Ledger, since: int, copy: str, values: Values) -> list[int]:
+    moments = enumerate(ledger.truth.moments[since:], since)
+    return [index for index, at in moments if at.page_answers(copy) and has_values(at.serving[copy], values)]
 
 
-def _last_removal_of_preview(ledger: Ledger, container: Container, since: int) -> int:
-    """Return the moment at which the node had removed the closed preview, or else that of its closing."""
-    commits = (each for each in ledger.main.commits if each.moment <= since)
-    closed = max(each.moment for each in commits if not each.services[PREVIEW].lead)
-    serving = [each.serving.get(container.copy) for each in ledger.truth.moments[closed:]]
-    before = serving[: serving.index(container)]
-    return closed + (before.index(None) if None in before else 0)
+def _breaks_caller(ledger: Ledger, moment: int, copy: str) -> bool:
+    truth = ledger.truth
+    callers = [name for name, called in truth.moments[moment].broken_calls.items() if called.copy == copy]
+    # Excuse "new caller": a page that no report has found working with the service fails by itself.
+    reports = ((node, truth.moments[at]) for node, at in truth.reports if at <= moment)
+    service = copy.partition("@")[0]
+    earlier = ((node, at) for node, at in reports if any(e.service == service for e in at.serving.values()))
+    return any(each.endswith(node) and at.page_answers(each) for node, at in earlier for each in callers)
 
 
 def why_not_reached(ledger: Ledger, since: int, service: str, host: str) -> Iterator[Falsehood]:
@@ -172,6 +174,7 @@ def failures_since(ledger: Ledger, since: int) -> list[Container]:
     """Return the containers and release jobs that have not worked at or after that moment."""
     started = dict.fromkeys(ledger.truth.started_since(since))
     broken = [each for each in started if each.is_broken]
+    broken += (each for at in ledger.truth.moments[since:] for each in at.broken_calls.values())
     # Excuse "failed job": a node reports it for as long as its version is asked for, without another run.
     return [*broken, *ledger.truth.failed_jobs]
 
@@ -253,6 +256,11 @@ def explains_failure(ledger: Ledger, commit: Commit) -> bool:
 def is_held_up(ledger: Ledger, commit: Commit, service: str) -> bool:
     # Excuse "missing certificate": a change cannot make a site work that still has no certificate.
     if lacks_certificate(commit.services[service]):
+        return True
+    # Excuse "broken call": nor one that the service which it calls has broken.
+    if ever(
+        ledger, commit.moment, lambda at: f"{service}@{commit.services[service].lead}" in at.broken_calls
+    ):
         return True
     # Excuse "rejected secret": nor can it give a service the secret that the vault rejects.
     return has_reverted_secret(ledger, service, commit)

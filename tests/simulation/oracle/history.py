@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from tests.simulation.oracle.copies import Copy
-from tests.simulation.oracle.effects import has_reverted_secret, why_not_run
+from tests.simulation.oracle.effects import has_reverted_secret, lacks_certificate, why_not_run
 from tests.simulation.oracle.intent import SERVICES, Commit
 from tests.simulation.oracle.ledger import Check, Falsehood, Ledger
+from tests.simulation.oracle.truth import EDGE
 
 
 def check_history(ledger: Ledger, entries: list[dict], *, is_settled: bool) -> None:
@@ -43,6 +44,8 @@ def _false_outcome(ledger: Ledger, commit: Commit, entry: dict, *, is_due: bool)
         # Excuse "secret entry": the vault delivers a secret apart, so only its own entry vouches for it.
         values = vars(intent.settings) if entry["event"] == "secret" else intent.settings.public
         yield from why_not_run(ledger, since, id_, values)
+        if lacks_certificate(intent) and _was_routed(ledger, intent.host, commit.moment):
+            yield Falsehood("no-certificate", f"{intent.host} has no certificate")
     elif outcome == "failed":
         yield from _false_failure(ledger, commit, id_, entry["reason"])
     else:
@@ -51,9 +54,18 @@ def _false_outcome(ledger: Ledger, commit: Commit, entry: dict, *, is_due: bool)
         yield from [Falsehood("unknown", "the mesh has settled with it")] * is_due
 
 
+def _was_routed(ledger: Ledger, host: str, since: int) -> bool:
+    """Return whether the edge has reported while it served the name."""
+    moments = (at for node, at in ledger.truth.reports if EDGE.endswith(node) and at >= since)
+    return any(host in ledger.truth.moments[at].routes for at in moments)
+
+
 def _false_failure(ledger: Ledger, commit: Commit, id_: str, reason: str) -> Iterator[Falsehood]:
     service = id_.partition("@")[0]
-    if reason != "secret-rejected":
+    if reason == "awaits-certificate":
+        if not lacks_certificate(commit.services[service]):
+            yield Falsehood("has-certificate", "its name gets a certificate")
+    elif reason != "secret-rejected":
         yield from Copy(
             ledger, id_, ledger.truth.now + 1, commit.services[service].settings.public
         ).has_failed()

@@ -12,7 +12,7 @@ import yaml
 
 from tests.simulation.oracle.truth import Settings
 
-SERVICES = ("shop", "wiki", "finder", "seeker", "blog", "blog-pr-1", "monitor")
+SERVICES = ("shop", "wiki", "finder", "seeker", "blog", "blog-pr-1", "monitor", "api", "front")
 PREVIEW = "blog-pr-1"
 UNSUPPLIED = "unsupplied"
 """The name of a requirement for which nobody supplies a secret. The controller refuses such a commit."""
@@ -27,7 +27,7 @@ class Intent:
     settings: Settings = field(default_factory=Settings)
     host: str = ""
     provider: str = ""
-    """The module from which it gets `api`."""
+    """The module that it calls, or from which it gets the setting `api`."""
     serves: str = ""
     """The value that a provider passes to its consumers."""
     is_stopped: bool = False
@@ -180,7 +180,7 @@ def _read_intent(tree, name: str, node: str, assignment: dict) -> Intent:
         replicas=tuple(sorted(assignment.get("replicas") or ())),
         settings=Settings(_tag_of(image), values.get("title", "t0"), api, template=_template_of(module)),
         host=values.get("web.name", ""),
-        provider=provider,
+        provider="api" if "api" in module["requires"] else provider,
         serves=_served_value(module),
         is_stopped=bool(assignment.get("stopped")),
         rotations=sum(each.get(f"{name}@{node}.token", 0) for each in requests),

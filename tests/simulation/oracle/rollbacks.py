@@ -6,10 +6,11 @@ import re
 from collections.abc import Iterator
 from dataclasses import replace
 
-from tests.simulation.oracle.effects import has_failed, served_since
-from tests.simulation.oracle.intent import Commit
+from tests.simulation.oracle.effects import has_failed, is_held_up, lacks_certificate
+from tests.simulation.oracle.intent import Commit, Intent
 from tests.simulation.oracle.ledger import Check, Falsehood, Ledger
 from tests.simulation.oracle.outages import names_outage, nodes_named_in
+from tests.simulation.oracle.truth import Moment
 
 _NOT_CHANGES = ("is_stopped", "rotations")
 _REPAIR = re.compile(r"\bgit |\bgitmesh (?!explain|history|list|logs|show|status)| --to ")
@@ -114,8 +115,7 @@ def _was_reported(ledger: Ledger, service: str, commit: Commit, *, until: int) -
     """A node needs one pull to see that a container is healthy, and at most one more to request its page."""
     intent, since = commit.services[service], ledger.main.last_change(service, commit).moment
     moments = (at for node, at in ledger.truth.reports if node == intent.lead and since < at <= until)
-    serving = (ledger.truth.moments[at].serving.get(f"{service}@{intent.lead}") for at in moments)
-    return sum(bool(each and each.answers and each.settings == intent.settings) for each in serving) >= 2
+    return sum(_works_as_asked(ledger.truth.moments[at], service, intent) for at in moments) >= 2
 
 
 def _unnamed_changes(ledger: Ledger, service: str, result: Commit, stated: dict) -> Iterator[Falsehood]:
@@ -138,7 +138,7 @@ def _false_statements(ledger: Ledger, service: str, result: Commit, stated: dict
         yield Falsehood("other-service", f"it also changes {other}, without saying so")
     for commit in (ledger.main.find(each["commit"]) for each in stated["skipped"]):
         since = ledger.main.last_change(service, commit).moment
-        if not has_failed(ledger, commit, service, since=since):
+        if not (has_failed(ledger, commit, service, since=since) or is_held_up(ledger, commit, service)):
             yield Falsehood("nothing-failed", f"it skips commit {commit.number}, which has not failed")
 
 
@@ -146,5 +146,14 @@ def _has_served(ledger: Ledger, service: str, commit: Commit) -> bool:
     """A commit that was deployed only together with its successor is no step of the history."""
     intent, change = commit.services[service], ledger.main.last_change(service, commit)
     was_deployed = any(change.number <= each.number <= commit.number for each in ledger.main.deployed())
-    served = served_since(ledger, change.moment, f"{service}@{intent.lead}")
-    return was_deployed and any(each.answers and each.settings == intent.settings for each in served)
+    moments = ledger.truth.moments[change.moment :]
+    return was_deployed and any(_works_as_asked(each, service, intent) for each in moments)
+
+
+def _works_as_asked(moment: Moment, service: str, intent: Intent) -> bool:
+    copy = f"{service}@{intent.lead}"
+    return (
+        moment.works(copy)
+        and moment.serving[copy].settings == intent.settings
+        and not lacks_certificate(intent)
+    )

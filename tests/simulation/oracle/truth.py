@@ -12,6 +12,8 @@ CRASHES = "crashes"
 """Any setting with this word makes the container exit. `crashes-on-sparta` does so only on that node."""
 ERRORS = "errors"
 """Any setting with this word makes the front page answer 500, while the health check passes."""
+INCOMPATIBLE = "incompatible"
+"""A version with this word answers at its own front page, but makes those of its callers answer 500."""
 BAD_JOB, SLOW_JOB = "badjob", "slowjob"
 """The release job of a version with this word fails, or outlasts the pull that started it."""
 SLOW_START = "slowstart"
@@ -56,6 +58,8 @@ class Container:
     token: str = field(default="", repr=False)
     port: int = 0
     is_starting: bool = False
+    backend: tuple[str, int] | None = None
+    """The node and port that it calls to build its front page."""
 
     @property
     def service(self) -> str:
@@ -91,6 +95,15 @@ class Moment:
     """The nodes and ports to which the running edge forwards each host name."""
     certificates: frozenset[str]
     off: frozenset[str]
+    broken_calls: Mapping[str, Container]
+    """The container that breaks each caller's front page, by the caller's copy."""
+
+    def page_answers(self, copy: str) -> bool:
+        return copy in self.serving and self.serving[copy].answers and copy not in self.broken_calls
+
+    def works(self, copy: str) -> bool:
+        """Return whether its own front page answers, and it breaks no other."""
+        return self.page_answers(copy) and self.serving[copy] not in self.broken_calls.values()
 
     def visit(self, host: str) -> list[Container]:
         """Return the running containers that a visitor of `host` may reach."""
@@ -143,9 +156,14 @@ class Truth:
             else:
                 spare.append(container)
         routes = dict(self.routes) if EDGE in serving else {}
-        self.moments.append(
-            Moment(serving, tuple(spare), routes, frozenset(self.certificates), frozenset(self.off))
-        )
+        certificates, calls = frozenset(self.certificates), self._broken_calls(serving)
+        self.moments.append(Moment(serving, tuple(spare), routes, certificates, frozenset(self.off), calls))
+
+    def _broken_calls(self, serving: Mapping[str, Container]) -> dict[str, Container]:
+        """A power cut does not repair a page, or the cut could pass for evidence that the release works."""
+        called = (each for key, each in self.containers.items() if key in self.with_traffic.items())
+        bad = {(each.node, each.port): each for each in called if INCOMPATIBLE in each.settings.version}
+        return {copy: bad[each.backend] for copy, each in serving.items() if each.backend in bad}
 
     def started_since(self, moment: int) -> Iterator[Container]:
         """Yield every container that has existed since `moment`, with repetitions."""
