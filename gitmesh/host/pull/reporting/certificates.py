@@ -35,9 +35,10 @@ def record_certificates(
     approval: int,
 ) -> None:
     """Extend the periods without a certificate. `served` has the routes that lack none. Raises OSError."""
-    before, after = _load(root), {}
+    before, routed = _load(root), _routes_by_service(declaration)
+    after = _former_periods(before, routed)
     waits = {each.on: each for each in conditions if each.reason is Reason.AWAITS_CERTIFICATE}
-    for id_, routes in _routes_by_service(declaration).items():
+    for id_, routes in routed.items():
         if id_ not in before and id_ not in waits:
             continue
         hosts, periods = repr(sorted(routes.items())), before.get(id_, [])
@@ -53,6 +54,15 @@ def record_certificates(
             after[id_] = [*ended, *current][-MAX_OUTCOMES:]
     if after != before:
         root.write(_FILE, msgspec.json.encode(after, order="sorted"), 0o600)
+
+
+def _former_periods(periods: dict[str, list[_Period]], routed: Collection[str]) -> dict[str, list[_Period]]:
+    """Return the ended periods of the services that last moved or left, whose entries stay in the history."""
+    former = sorted(
+        (id_ for id_ in periods if periods[id_] and id_ not in routed),
+        key=lambda id_: periods[id_][-1].outcome.last,
+    )
+    return {id_: [replace(each, hosts="") for each in periods[id_]] for id_ in former[-MAX_OUTCOMES:]}
 
 
 def uncertified_periods(root: RootDir) -> dict[str, tuple[ConfigOutcome, ...]]:
