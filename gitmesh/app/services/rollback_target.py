@@ -144,8 +144,9 @@ def _repeated(past: ServicePast, target: RollbackTarget, healthy: Sequence[Histo
     """Return a target that changes nothing, if the service has returned to it. Else raise RefusedError."""
     obstacles = past.lasting(healthy[0])
     undone = next(filter(past.differs, target.passed), None)
+    is_deployed = past.checkout.deployed_commit() == git_output(past.checkout.folder, "rev-parse", "HEAD")
     if undone is None and not (
-        obstacles or service_differs(past.checkout, target.version.earlier, past.service.id)
+        obstacles or is_deployed or service_differs(past.checkout, target.version.earlier, past.service.id)
     ):
         raise RefusedError(
             f"main already has the last healthy version; wait for it with `gitmesh sync {past.service.id}`\n"

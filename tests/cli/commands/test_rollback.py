@@ -426,20 +426,23 @@ def test_a_change_that_no_rollback_restores_is_not_skipped(world: World) -> None
     assert "nodes/sparta.yaml" in git(world.mesh, *shlex.split(advice(world, "postgres"))[1:])
 
 
-@pytest.mark.parametrize(
-    "command", ["move postgres delphi", "move caddy sparta", "place postgres sql 6543", ""]
-)
+@pytest.mark.parametrize("command", ["move postgres delphi", "move caddy sparta", "place postgres sql 6543"])
 @pytest.mark.system(except_for=["move postgres *"])
 def test_a_providers_new_address_is_listed_and_not_skipped(world: World, command: str) -> None:
     good = git(world.mesh, "rev-parse", "HEAD")
     deploy(world, "set gitea env.A=1")
-    if not command:
-        world.edit("nodes/sparta.yaml", ["address"], "127.0.0.99")
-    moved = deploy(world, *filter(None, [command]))
+    moved = deploy(world, command)
     assert listed_commits(world, "gitea")[0] == moved
     (target,) = re.findall(r"--to (\w+)", roll_back(world, "gitea --yes", code=3)["error"]["message"])
     summary = roll_back(world, f"gitea --to {target} --yes")["rollback"]
     assert (summary["to"], summary["kept"]) == (good, [{"commit": moved, "event": "changed"}])
+
+
+def test_a_new_address_of_a_providers_node_is_no_change_of_its_consumers(world: World) -> None:
+    changed = deploy(world, "set gitea env.A=1")
+    world.edit("nodes/sparta.yaml", ["address"], "127.0.0.99")
+    deploy(world)
+    assert listed_commits(world, "gitea")[0] == changed
 
 
 def test_undeployed_edits_are_undone_only_once_committed(world: World) -> None:
