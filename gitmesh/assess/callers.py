@@ -44,10 +44,11 @@ def _with_results(
 ) -> NodeStatus:
     outcomes, conditions = dict(node.outcomes), list(node.conditions)
     for id_ in sorted(outcomes.keys() & broken.keys()):
-        judged = [_as_broken(each) if each.first in broken[id_] else each for each in outcomes[id_]]
+        callers = results.get(id_, {})
+        judged = [_judge(each, broken[id_], callers.values()) for each in outcomes[id_]]
         is_running = node.assignments.get(id_, STOPPED) not in (STOPPED, *UNREPORTED_STATES)
         if is_running and judged and (newest := outcomes[id_][-1]).result is ConfigResult.HEALTHY:
-            own = list(_conditions(id_, newest.first, results.get(id_, {}), max(newest.since, approved)))
+            own = list(_conditions(id_, newest.first, callers, max(newest.since, approved)))
             if own and newest.first not in broken[id_]:
                 judged[-1] = replace(newest, result=ConfigResult.UNKNOWN)
             conditions += (escalate_overdue(each, now) for each in own)
@@ -59,10 +60,17 @@ def _with_results(
     return replace(node, outcomes=outcomes, conditions=conditions, calls=calls)
 
 
-def _as_broken(outcome: ConfigOutcome) -> ConfigOutcome:
+def _judge(outcome: ConfigOutcome, broken: Collection[int], callers: Collection[CallResult]) -> ConfigOutcome:
+    """A version is unknown if it was replaced before one of its callers had tried it."""
+    version = outcome.first
     if outcome.result is ConfigResult.FAILED:
         return outcome
-    return replace(outcome, result=ConfigResult.FAILED, reason=Reason.BREAKS_CALLER)
+    if version in broken:
+        return replace(outcome, result=ConfigResult.FAILED, reason=Reason.BREAKS_CALLER)
+    is_missed = any(
+        each.passed and each.passed[0] < version and version not in each.passed for each in callers
+    )
+    return replace(outcome, result=ConfigResult.UNKNOWN) if is_missed else outcome
 
 
 def _conditions(id_: str, version: int, results: Mapping[str, CallResult], since: int) -> Iterator[Condition]:
@@ -77,6 +85,6 @@ def _conditions(id_: str, version: int, results: Mapping[str, CallResult], since
         yield Condition(id_, Reason.BREAKS_CALLER, message, Severity.FAILED, since)
         return
     for caller, each in sorted(results.items()):
-        if each.judged < version:
+        if version not in each.passed:
             message = f"is waiting for the front page of {caller}, which calls it"
             yield Condition(id_, Reason.AWAITS_CALLER, message, since=since, on=caller)

@@ -12,6 +12,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import SITE_GRACE_SECONDS
+from gitmesh.core.model.service_outcomes import MAX_OUTCOMES
 
 RUNNING_VERSION = "running-version"
 """The name under which a called service's version travels with its node's answers."""
@@ -20,7 +21,6 @@ QUICK_PAGE_SECONDS = 2
 SLOW_PAGE_SECONDS = 30
 """How long a page may take before it counts as failing."""
 _SLOW_PAGE_REST_SECONDS = 600
-_MAX_BROKEN_VERSIONS = 20
 
 
 class FrontPage(Struct, frozen=True):
@@ -47,11 +47,11 @@ class PageResponse(Struct, frozen=True):
 class CallResult(Struct, frozen=True):
     """What a caller's front page has shown about one copy of a service that it calls.
 
-    `judged` is the newest version with a result, and `broken` lists those with which the page kept failing.
+    `broken` lists the versions that made the page fail, and `passed` the others with which it was requested.
     `since` is when it began to fail. `is_sole_cause` means that the caller had not changed by then.
     """
 
-    judged: int
+    passed: tuple[int, ...] = ()
     broken: tuple[int, ...] = ()
     since: int = 0
     is_sole_cause: bool = False
@@ -96,6 +96,13 @@ class PageWatch(Struct, frozen=True):
     """When the page last needed a slow request, and the deployment and versions at that time."""
     calls: Mapping[str, CallWatch] = field(default_factory=dict)
 
+    def without_passed_versions(self) -> PageWatch:
+        """Return the watch of a caller that does not run, and so misses no version of those that it calls."""
+        calls = {
+            id_: replace(each, result=replace(each.result, passed=())) for id_, each in self.calls.items()
+        }
+        return PageWatch(failure=self.failure, calls=calls)
+
     def for_version(self, version: str) -> PageWatch:
         return self if version == self.version else PageWatch(version, failure=self.failure, calls=self.calls)
 
@@ -127,7 +134,7 @@ def with_called_versions(watch: PageWatch, versions: Mapping[str, int], approval
     """Judge the `versions` of the called copies, which ran before the page's last request. 0 is unknown."""
     calls = {}
     for id_, version in versions.items():
-        call = _with_late_repair(watch.calls.get(id_, CallWatch(CallResult(0), 0)), version)
+        call = _with_late_repair(watch.calls.get(id_, CallWatch(CallResult(), 0)), version)
         if watch.failure is None:
             calls[id_] = _after_success(call, version, approval)
         elif id_ in watch.calls:  # a page that has never worked with a service shows nothing about it
@@ -144,25 +151,25 @@ def _with_late_repair(call: CallWatch, version: int) -> CallWatch:
 
 
 def _after_success(call: CallWatch, version: int, approval: int) -> CallWatch:
-    broken = {*call.result.broken, call.suspected} - {0, version}
     if call.suspected and call.suspected == version:
         call = replace(call, cleared=version, cleared_in=approval)
-    result = CallResult(max(call.result.judged, version), tuple(sorted(broken)[-_MAX_BROKEN_VERSIONS:]))
+    broken = _newest({*call.result.broken, call.suspected} - {version})
+    result = CallResult(_newest({*call.result.passed, version}), broken)
     return replace(call, result=result, worked=max(call.worked, version), suspected=0, suspected_since=0)
 
 
 def _after_failure(call: CallWatch, version: int, failure: PageFailure, now: int) -> CallWatch:
     """Suspect a version that was published before the failure, and its successors until the page works."""
-    result = call.result
+    passed, broken = call.result.passed, {*call.result.broken}
     if not (call.suspected or call.worked < version <= failure.approval):
-        return replace(call, result=replace(result, judged=max(result.judged, version)))
-    broken = {*result.broken}
+        return replace(call, result=replace(call.result, passed=_newest({*passed, version} - broken)))
     if version > call.suspected:
-        broken.update(filter(None, [call.suspected]))
+        broken.add(call.suspected)
         call = replace(call, suspected=version, suspected_since=now)
-    judged = result.judged
     if now - call.suspected_since >= SITE_GRACE_SECONDS:
-        judged = call.suspected
-        broken.add(judged)
-    newest = tuple(sorted(broken)[-_MAX_BROKEN_VERSIONS:])
-    return replace(call, result=CallResult(judged, newest, failure.time, failure.had_answered))
+        broken.add(call.suspected)
+    return replace(call, result=CallResult(passed, _newest(broken), failure.time, failure.had_answered))
+
+
+def _newest(versions: set[int]) -> tuple[int, ...]:
+    return tuple(sorted(versions - {0})[-MAX_OUTCOMES:])

@@ -64,7 +64,7 @@ def watch_pages(
     before, approval = _load(root), bundle.verified.approval.seq
     specs = {id_: each for id_, each in bundle.declaration.assignments.items() if not each.stopped}
     after = {
-        id_: each if id_ in specs else each.for_version("")
+        id_: each if id_ in specs else each.without_passed_versions()
         for id_, each in before.items()
         # The history of a called service keeps its failures after their witness has stopped or moved.
         if (id_ in specs and specs[id_].pages) or any(call.result.broken for call in each.calls.values())

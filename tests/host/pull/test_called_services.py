@@ -193,7 +193,14 @@ def test_a_stopped_caller_keeps_its_results_and_judges_what_it_resumes_with(team
 
 
 def test_only_a_declared_caller_can_fail_a_service(team, monkeypatch):
-    claim = {"gitea@athens": {team.api: CallResult(99, tuple(range(99)))}}
+    claim = {"gitea@athens": {team.api: CallResult(broken=tuple(range(99)))}}
     monkeypatch.setattr("gitmesh.host.pull.steps.report.call_results", lambda _: claim)
     team.release(api="second")
     assert (team.verdict(), team.history("api")) == ("done", ["healthy", "healthy"])
+
+
+def test_a_version_that_no_caller_has_tried_is_not_healthy(team):
+    team.deploy(api="bad")
+    team.pull(nodes=["sparta"])
+    team.release(api="fixed")
+    assert team.history("api") == ["healthy", "unknown", "healthy"]
