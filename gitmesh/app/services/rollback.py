@@ -86,9 +86,8 @@ def plan_rollback(checkout: Checkout, name: str, to: str | None, status: MeshSta
     cautions, notes = [*_unfetched_history(checkout)] if to is None else [], list(target.notes)
     if changes:
         cautions += _wider_effects(past, others, undone)
-        cautions += _data_cautions(
-            change, [service.id, *others], _serving_mesh(past) if is_serving_previous else {}
-        )
+        started = {service.id: _started_modules(past, target)} if is_serving_previous else {}
+        cautions += _data_cautions(change, [service.id, *others], started)
         cautions += lasting
         notes += _rejected_release_jobs(change, service.id, status)
         notes += _kept_module_images(version, service)
@@ -167,11 +166,17 @@ def _wider_effects(
         yield f"this also changes {', '.join(others)}"
 
 
-def _serving_mesh(past: ServicePast) -> dict[str, Mesh]:
-    """Return the mesh from which a service runs whose node has rejected the deployed version, by its ID."""
-    id_, checkout = past.service.id, past.checkout
-    entry = next((each for each in past.entries if each.is_healthy and each.service == id_), None)
-    return {id_: open_mesh(checkout.folder, entry.commit, like=checkout).mesh} if entry else {}
+def _started_modules(past: ServicePast, target: RollbackTarget) -> list[Module]:
+    """Return the versions that may have had the data of a service whose node has rejected the deployed one.
+
+    A failed version may serve too, so each one since the target counts.
+    """
+    checkout, healthy = past.checkout, [each for each in past.entries if each.is_healthy]
+    modules = (
+        _running_module(open_mesh(checkout.folder, each.commit, like=checkout).mesh, each.service)
+        for each in (*target.later[1:], *healthy[:1])
+    )
+    return [each for each in modules if each]
 
 
 def describe_config(checkout: Checkout, id_: str, commit: str) -> str:
@@ -256,11 +261,11 @@ def _other_services(checkout: Checkout, restored: Checkout, id_: str) -> list[st
 
 
 def _data_cautions(
-    change: PlannedChange, services: Collection[str], serving: Mapping[str, Mesh]
+    change: PlannedChange, services: Collection[str], started: Mapping[str, Sequence[Module]]
 ) -> Iterator[str]:
     """Yield the risks to the data of `services`. Raises RefusedError if the plan would move their data.
 
-    `serving` has the mesh from which a service runs, if that is known not to be the deployed one.
+    `started` has the versions that may serve a service, if the deployed one is known not to.
     """
     for id_ in services:
         for step in _steps_of(change.plan, id_):
@@ -271,11 +276,12 @@ def _data_cautions(
                 )
             if step.verb in _DATA_RISKS:
                 yield "; ".join((f"the data of {id_} is affected: {step.verb} {step.subject}", *step.why))
-        current = _running_module(serving.get(id_, change.base.mesh), id_)
+        versions = started.get(id_) or filter(None, [_running_module(change.base.mesh, id_)])
         restored = _running_module(change.head.mesh, id_)
-        if _has_data(change, id_) and current and restored and _replaces_migrating_image(current, restored):
-            tags = ", ".join(distinct_tags(each.image for each in current.containers.values()))
-            image = f"the serving version {tags}" if id_ in serving else "the current image"
+        migrating = [each for each in versions if restored and _replaces_migrating_image(each, restored)]
+        if migrating and _has_data(change, id_):
+            tags = ", ".join(distinct_tags(each.image for each in migrating[0].containers.values()))
+            image = f"version {tags}" if started.get(id_) else "the current image"
             yield (
                 f"if {image} has migrated the data of {id_}, the earlier image may damage it; "
                 + _restore_advice(change, id_, "to reset both instead")

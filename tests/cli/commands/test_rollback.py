@@ -14,12 +14,16 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from gitmesh.app.publish.edit_scope import publish_all_changes
+from gitmesh.app.services import rollback
 from gitmesh.app.status.service_history import ServiceHistory
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.history import HistoryEntry
+from gitmesh.assess.serving import Serving
 from gitmesh.cli.main import cli
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.service_outcomes import ConfigResult
+from tests.app.waiting.shop_mesh import reports
 from tests.cli.healthy_history import assume_healthy, turn_backups_on
 from tests.cli.json_output import validated_json
 from tests.cli.mesh_setup import gitmesh
@@ -507,3 +511,30 @@ def test_a_published_rollback_plans_no_uncommitted_edit(world: World) -> None:
     assert done.exit_code == 0, (done.output, done.exception)
     assert "BAD_RELEASE" in done.output and "UNFINISHED" not in done.output
     assert changed_since(world, "HEAD") == ["assignments/sparta/postgres.yaml"]
+
+
+@pytest.mark.usefixtures("backups")
+def test_a_failed_version_that_the_node_restored_may_have_migrated_the_data(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    replace_text(world.mesh / WEB, "env: {", "env: {A: x, ")
+    failed = [deploy(world)]
+    monkeypatch.setattr(
+        "gitmesh.assess.history._with_outcome",
+        lambda entry, *_: replace(
+            entry, result=ConfigResult.FAILED if entry.commit in failed else ConfigResult.HEALTHY
+        ),
+    )
+    monkeypatch.setattr(rollback, "serving_versions", lambda _: {"web@athens": Serving.PREVIOUS})
+
+    def data_cautions() -> int:
+        plan = rollback.plan_rollback(open_mesh(world.mesh).fetched(), "web@athens", None, reports())
+        assert plan.commit not in failed
+        return sum("gitmesh restore web@athens" in each for each in plan.cautions)
+
+    replace_text(world.mesh / WEB, "web:1@sha256:1", "web:2@sha256:2")
+    failed.append(deploy(world))
+    assert data_cautions() == 0  # the node has restored the first image itself
+    replace_text(world.mesh / WEB, "A: x", "A: y")
+    failed.append(deploy(world))
+    assert data_cautions() == 1
