@@ -194,3 +194,19 @@ def test_a_change_from_the_previous_releases_ledger_is_compared_again(scene):
     )
     scene.settle()
     assert (scene.state(first), scene.state(second)) == (SUPERSEDED, "success")
+
+
+@pytest.mark.parametrize("is_deployed", [True, False])
+def test_a_change_of_the_same_module_on_another_node_supersedes_nothing(scene, is_deployed):
+    scene.world.write("modules/app/module.yaml", APP)
+    scene.world.write("modules/app/app.ini", "")
+    for node in ("athens", "sparta"):
+        scene.world.write(f"assignments/{node}/app.yaml", "")
+    deploy_first(scene)
+    first = scene.merge("set", "app@athens", "env.A=1")
+    if is_deployed:
+        scene.run()
+    second = scene.merge("set", "app@sparta", "env.B=1")
+    scene.settle()
+    assert (scene.state(first), scene.state(second)) == ("success", "success")
+    assert "app@sparta" not in scene.comment(first) and "app@athens" not in scene.comment(second)

@@ -5,7 +5,7 @@ Only revisions are compared. Nothing asks whether an edit has survived later one
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
@@ -17,21 +17,28 @@ from gitmesh.app.workspace.deploy_files import deploy_files, deployed_files
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.record import Record
-from gitmesh.core.model.revision import altered_revisions, read_revisions
+from gitmesh.core.model.revision import Revision, RevisionPart, altered_revisions, read_revisions
 from gitmesh.repo.git.approved_commit import PastApproval
 from gitmesh.repo.git.log import main_line
 from gitmesh.repo.git.tree import changed_files
 from gitmesh.repo.load.last_record import record_at
 
 
+def overlap(some: Collection[str], others: Collection[str]) -> bool:
+    """Return whether both have the same service. Each item is a lead's ID, or a name for all of its leads."""
+    return any(each in others or module_of(each) in others for each in some) or any(
+        module_of(each) in some for each in others
+    )
+
+
 class ChangeSubjects(Struct, frozen=True):
-    """The names of the `services` that a change answers for, or its `files` if it alters only nodes."""
+    """The `services` that a change answers for, or its `files` if it alters only nodes."""
 
     services: frozenset[str] = frozenset()
     files: frozenset[str] = frozenset()
 
     def is_altered_by(self, step: ChangeStep) -> bool:
-        return bool(self.services & step.altered or self.files & step.edited)
+        return overlap(self.services, step.altered) or bool(self.files & step.edited)
 
 
 class ChangeStep(Struct, frozen=True):
@@ -43,7 +50,7 @@ class ChangeStep(Struct, frozen=True):
     published: frozenset[str]
     """The paths of the deployment's files that differ."""
     altered: frozenset[str]
-    """The names of the services whose revisions differ."""
+    """The leads whose revisions differ, or their names if they gain or lose copies."""
     previews: frozenset[str]
     subjects: ChangeSubjects
 
@@ -87,10 +94,10 @@ class ChangeSteps:
             return False
         if subjects.files:
             return not subjects.files.isdisjoint(changed_files(self.repo, previous, approval.commit))
-        return not subjects.services.isdisjoint(self._altered_in(approval))
+        return overlap(subjects.services, self._altered_in(approval))
 
     def _altered_in(self, approval: PastApproval) -> set[str]:
-        return set(map(module_of, altered_revisions(*next(self.history.revisions_around([approval])))))
+        return _altered_services(*next(self.history.revisions_around([approval])))
 
     def _compare(self, base: str, commits: Sequence[str], record: Record) -> Iterator[ChangeStep]:
         old, pending = deployed_files(self._open(base, record)), []
@@ -102,7 +109,7 @@ class ChangeSteps:
             if not new and commit != commits[-1]:
                 continue
             if old and new:
-                altered = set(map(module_of, altered_revisions(read_revisions(old), read_revisions(new))))
+                altered = _altered_services(read_revisions(old), read_revisions(new))
             else:  # without revisions, no service is known to be the same
                 altered = {module_of(each.id) for each in self._assignments(base, commit)}
             published = [path for path in old.keys() | new.keys() if old.get(path) != new.get(path)]
@@ -133,6 +140,7 @@ class ChangeSteps:
         previews = [each for each in self._assignments(base, commits[-1]) if each.disposable]
         # A preview runs unfinished code, so a change does not answer for one that only follows its template.
         following = {module_of(each.id) for each in previews if each.at.file not in edited}
+        own = frozenset(each for each in altered if module_of(each) not in following)
         files = edited if published and not altered else frozenset()
         return ChangeStep(
             base=base,
@@ -141,8 +149,14 @@ class ChangeSteps:
             published=frozenset(published),
             altered=altered,
             previews=frozenset(module_of(each.id) for each in previews),
-            subjects=ChangeSubjects(altered - following or altered, files),
+            subjects=ChangeSubjects(own or altered, files),
         )
+
+
+def _altered_services(old: Mapping[str, Revision], new: Mapping[str, Revision]) -> set[str]:
+    """A move or another lead changes a service's ID, so only its name connects it with other changes."""
+    altered = altered_revisions(old, new).items()
+    return {module_of(id_) if RevisionPart.COPIES in parts else id_ for id_, parts in altered}
 
 
 def split_at(steps: Sequence[ChangeStep], commit: str) -> tuple[Sequence[ChangeStep], Sequence[ChangeStep]]:

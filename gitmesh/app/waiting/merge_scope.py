@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from gitmesh.app.status.change_steps import ChangeStep, ChangeSteps, split_at
+from gitmesh.app.status.change_steps import ChangeStep, ChangeSteps, overlap, split_at
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assess.history import HistoryEvent
 from gitmesh.assess.merge_result import MergeScope
@@ -27,9 +27,12 @@ def find_scope(
     Raises `RepoError`.
     """
     (*earlier, own), later = split_at(steps, commit)
-    names, together = _with_superseded(own, earlier, later)
+    names, together = _with_superseded(own, earlier)
     old, new = next(changes.history.revisions_around([approval]))
-    deployed = {id_: each for id_, each in altered_revisions(old, new).items() if module_of(id_) in names}
+    altered, taken_over = altered_revisions(old, new), {one for each in later for one in each.altered}
+    deployed = {
+        id_: each for id_, each in altered.items() if overlap([id_], names) and not overlap([id_], taken_over)
+    }
     entries = changes.history.entries(lambda _: True, after=approval.seq - 1)
     events = {each.service: each.event for each in entries if each.approval == approval.seq}
     before, after = (open_mesh(changes.repo, each).mesh for each in (own.base, commit))
@@ -63,16 +66,14 @@ def find_scope(
     )
 
 
-def _with_superseded(
-    own: ChangeStep, earlier: Sequence[ChangeStep], later: Sequence[ChangeStep]
-) -> tuple[set[str], list[str]]:
+def _with_superseded(own: ChangeStep, earlier: Sequence[ChangeStep]) -> tuple[set[str], list[str]]:
     """Return the services of a step and of the earlier ones that share its result, and those commits."""
     names, together = set(own.subjects.services), list(own.commits[:-1])
     for step in reversed(earlier):
-        if step.subjects.services & names:
-            names |= step.subjects.services - step.previews
+        if overlap(step.subjects.services, names):
+            names.update(each for each in step.subjects.services if module_of(each) not in step.previews)
             together[:0] = step.commits
-    return names.difference(*(each.altered for each in later)), together
+    return names, together
 
 
 def _under_new_leads(deployed: _Altered, events: Mapping[str, HistoryEvent]) -> _Altered:
@@ -88,8 +89,8 @@ def _under_new_leads(deployed: _Altered, events: Mapping[str, HistoryEvent]) -> 
 
 def _undone(names: Collection[str], deployed: _Altered, after: Mesh) -> _Altered:
     """Return the services in which a change only undoes an undeployed one. Its success covers them too."""
-    undone = {*names} - set(map(module_of, deployed))
-    return {id_: frozenset() for id_ in sorted(after.assignments) if module_of(id_) in undone}
+    undone = {each for each in names if not overlap([each], deployed)}
+    return {id_: frozenset() for id_ in sorted(after.assignments) if overlap([id_], undone)}
 
 
 def _hosts(revisions: Mapping[str, Revision], name: str) -> set[str]:
