@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.deploy.blockers import find_blocker, find_reader_blocker
+from gitmesh.deploy.blockers import find_blocker, find_reader_blocker, with_release_advice
 from gitmesh.deploy.content import bound_files
 from gitmesh.deploy.pending import (
     WARN_BEFORE,
@@ -204,7 +204,7 @@ class Reviewer(Struct, frozen=True):
             except StaleApprovalError as error:
                 return tuple(found), f"approval {number} {error}"
             except ApprovalMismatchError as error:
-                message = f"pending approval {number} {error}"
+                message = with_release_advice(f"pending approval {number} {error}", remote_state)
                 raise UnsignableError(message, "gitmesh approve --anew --key FILE") from None
             base = found[-1].next_base
         return tuple(found), ""

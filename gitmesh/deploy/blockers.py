@@ -28,6 +28,10 @@ from gitmesh.trust.succession import PENDING_ROOT_PATH, read_pending_root
 SIGN_ROOT_COMMAND = "gitmesh trust sign --key FILE"
 UPGRADE_COMMAND = "gitmesh upgrade"
 SET_VAULT_COMMAND = "gitmesh trust vault --node NODE --public FILE --key FILE"
+MIXED_RELEASES = (
+    "the deployed format is old, so only the release that signed an approval can reproduce it; "
+    "every approver must use the release that the controller runs, or signing again does not help"
+)
 
 
 class Blocker(Struct, frozen=True):
@@ -44,6 +48,11 @@ class Blocker(Struct, frozen=True):
 
 ONLY_RENEWED = Blocker("the mesh needs an upgrade, so its deployment is only renewed", UPGRADE_COMMAND)
 """Main has no changes, but deploying it would change the format."""
+
+
+def with_release_advice(message: str, state: RemoteState) -> str:
+    """Add what may be behind an approval's mismatch. Signing again with the same release would repeat it."""
+    return f"{message}; {MIXED_RELEASES}" if is_old_format(state.record.formats) else message
 
 
 def find_blocker(state: RemoteState) -> Blocker | None:

@@ -30,6 +30,7 @@ from gitmesh.deploy.blockers import (
     find_blocker,
     find_reader_blocker,
     pending_root_in,
+    with_release_advice,
 )
 from gitmesh.deploy.confirmed_facts import revertible_upgrades, with_reports
 from gitmesh.deploy.content import RECORD_PATH, SIGNED_PATHS, approved_files, bound_files
@@ -342,9 +343,8 @@ class Controller(Struct, frozen=True):
             except StaleApprovalError:
                 break
             except ApprovalMismatchError as error:
-                blocker = Blocker(
-                    f"approval {number} {error}", "gitmesh approve --anew --key FILE", refused=True
-                )
+                message = with_release_advice(f"approval {number} {error}", remote_state)
+                blocker = Blocker(message, "gitmesh approve --anew --key FILE", refused=True)
                 break
             if not found.pending.complete:
                 blocker = Blocker(

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from gitmesh import __version__
 from gitmesh.app.edits.move import move_assignment
+from gitmesh.app.keys import approvals
 from gitmesh.app.nodes.install import Survey
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.converted_files import upgrade_changes
@@ -18,9 +19,10 @@ from gitmesh.app.workspace.old_mesh import UpgradeNeededError, require_permitted
 from gitmesh.core.model.format_versions import FORMAT
 from gitmesh.core.model.ids import node_of
 from gitmesh.deploy.agenda import UnsignableError
+from gitmesh.deploy.blockers import MIXED_RELEASES
 from gitmesh.repo.yaml.edit import put
 from gitmesh.trust.document_bytes import read_slice
-from tests.deploy.operators import ADA, BOB, approve
+from tests.deploy.operators import ADA, BOB, approve, operator
 from tests.world import DAY, git
 from tests.years.released import HERE, RELEASES
 from tests.years.released_mesh import ReleasedMesh, attempt_upgrade, require_approval, run_upgrade
@@ -115,7 +117,9 @@ def test_party_of_a_transfer_is_not_upgraded(tmp_path: Path, monkeypatch: pytest
     assert {each["version"] for each in result["nodes"]} == {OLD_RELEASES[-1]}
 
 
-def test_operators_sign_a_revocation_without_the_upgrade(tmp_path: Path) -> None:
+def test_operators_sign_a_revocation_without_the_upgrade(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     house = without_database(HOST_JOB, tmp_path)
     world, old = house.world, deployed_format(house)
     require_approval(world)
@@ -126,8 +130,15 @@ def test_operators_sign_a_revocation_without_the_upgrade(tmp_path: Path) -> None
     assert unreadable.value.command == f"{UPGRADE} delphi sparta"
 
     run_upgrade(house, "delphi", "sparta")
-    approve(world, ADA)
+    warnings: list[str] = []
+    monkeypatch.setattr(approvals, "warn", warnings.append)
+    approvals.sign_approvals(operator(world, ADA), lambda _: MIXED_RELEASES in "".join(warnings))
     assert world.deploy().held and deployed_format(house) == old
+    with monkeypatch.context() as patch:  # as if another release had signed it
+        patch.setattr("gitmesh.deploy.rebuild_approval.describe_mismatch", lambda *_: "differs")
+        with pytest.raises(UnsignableError) as mismatch:
+            approve(world, BOB)
+        assert MIXED_RELEASES in mismatch.value.message and MIXED_RELEASES in world.deploy().held.message
     approve(world, BOB)
     assert world.deploy().held is None
     assert read_slice(world.joined()["nodes/athens/slice.json"]).state == "revoked"

@@ -8,11 +8,14 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError, DeclinedError, RefusedError, UsageError
+from gitmesh.app.log import warn
 from gitmesh.deploy.agenda import Agenda, Proposal, Reviewer, UnsignableError
 from gitmesh.deploy.approve import AlreadyApprovedError, Operator
+from gitmesh.deploy.blockers import MIXED_RELEASES
 from gitmesh.deploy.pending import PendingApproval
 from gitmesh.deploy.remote_state import Origin, describe_pending_root, newest_root
 from gitmesh.deploy.reports import Acknowledgements, fetch_acknowledgements
+from gitmesh.repo.conversions.releases import is_old_format
 from gitmesh.repo.git.transport import PushRaceError, RemoteError, RepoError, without_credentials
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.trust.errors import RESTORE_GUIDE, VerificationError, VerificationReason
@@ -46,9 +49,15 @@ def sign_approvals(
 
     Raises UnresolvedMainError if main is invalid, and CommandError if nothing was signed.
     """
+
+    def warn_and_confirm(proposal: Proposal) -> bool:
+        if proposal.resolution and is_old_format(proposal.state.record.formats):
+            warn(f"warning: {MIXED_RELEASES}\n  if a CI workflow deploys, check which release it installs")
+        return confirm(proposal)
+
     with _approval_errors(operator.origin.url):
         try:
-            signed = operator.approve(confirm)
+            signed = operator.approve(warn_and_confirm)
         except AlreadyApprovedError as error:
             return (error.standing,), True
     if not signed:
