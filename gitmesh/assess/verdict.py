@@ -49,7 +49,7 @@ class Outcome(StrEnum):
 
 
 class SharedFailure(Struct, frozen=True):
-    """The earlier `changes` of the same services in a failed deployment, each described by its commit."""
+    """The other `changes` of a deployment that may have caused its failure, each described by its commit."""
 
     changes: Mapping[str, str]
     commands: Sequence[str]

@@ -27,7 +27,9 @@ from tests.app.waiting.scripted_nodes import APPROVED, failed, waiting, without_
 from tests.app.waiting.shop_mesh import EDGE, GITEA, HOST, SHOP, reports
 
 SECRET, FILE = f"{SHOP}.licence", "f" * 64
-SCOPE = MergeScope(time=APPROVED, services={SHOP: HistoryEvent.CHANGED})
+SCOPE = MergeScope(
+    time=APPROVED, services={SHOP: HistoryEvent.CHANGED}, parts={SHOP: frozenset([RevisionPart.CONFIG])}
+)
 ROUTES = {f"{SHOP}.web": "r"}
 
 

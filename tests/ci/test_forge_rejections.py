@@ -8,6 +8,7 @@ from gitmesh.assess.history import HistoryEvent
 from gitmesh.assess.merge_result import MergeResult, MergeScope, expect_merge, judge_merge, superseded_by
 from gitmesh.assess.verdict import ChangeState
 from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.revision import RevisionPart
 from gitmesh.forge.base import MergedRequest
 from gitmesh.forge.connect import open_forge
 from gitmesh.report.status.merge_comment import failure_account, is_final
@@ -19,7 +20,9 @@ FAILURE_STATES = ("failure", "failed")
 
 
 def failure(error):
-    scope = MergeScope(commit="c" * 40, services={SHOP: HistoryEvent.CHANGED})
+    scope = MergeScope(
+        commit="c" * 40, services={SHOP: HistoryEvent.CHANGED}, parts={SHOP: frozenset([RevisionPart.CONFIG])}
+    )
     condition = failed(SHOP, Reason.ROLLED_BACK, lines=(f"Error: {error}",))
     status = reports(athens={"conditions": (condition,), "assignments": {SHOP: "applied"}})
     return judge_merge(scope, expect_merge(scope, status), status)

@@ -12,6 +12,8 @@ from gitmesh.assess.overview import Overview
 from gitmesh.assess.verdict import ChangeState
 from gitmesh.core.model.condition import Reason, Severity, retry_advice
 from gitmesh.core.model.failed_run import FailedRun
+from gitmesh.core.model.front_page import CallResult
+from gitmesh.core.model.revision import RevisionPart
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
 from gitmesh.forge.base import STATUS_LENGTH, MergedRequest
 from gitmesh.forge.client import ForgeError
@@ -21,10 +23,12 @@ from gitmesh.report.status.merge_comment import MARKER, CommentFacts, render_com
 from gitmesh.report.status.mesh import render
 from gitmesh.report.status.verdict import brief_stage
 from tests.app.waiting.scripted_nodes import SEQ, failed, waiting
-from tests.app.waiting.shop_mesh import SHOP, reports
+from tests.app.waiting.shop_mesh import GITEA, SHOP, reports
 from tests.forge.mock_forges import TOKEN, running_mock
 
-SCOPE = MergeScope(commit="c" * 40, services={SHOP: HistoryEvent.CHANGED})
+SCOPE = MergeScope(
+    commit="c" * 40, services={SHOP: HistoryEvent.CHANGED}, parts={SHOP: frozenset([RevisionPart.CONFIG])}
+)
 HOSTILE = ("````", "/merge", "@all fixes #1 <img src=x> <!-- advice -->", "\r/close", "ada@example.org")
 
 
@@ -168,6 +172,42 @@ def test_only_output_is_in_the_block_and_the_retry_follows_the_undo(reason):
     assert ("--retry" in after) == ("database" in after) == (reason is Reason.RELEASE_FAILED)
     public = render_comment(result, CommentFacts()) + status_line(result, shows_output=False)
     assert "boom" not in public and "broken" not in public
+
+
+@pytest.mark.parametrize("reason", [Reason.ROLLED_BACK, Reason.SITE_FAILING])
+@pytest.mark.parametrize(
+    "earlier",
+    [None, Reason.ROLLED_BACK, Reason.SITE_FAILING, Reason.BREAKS_CALLER, Reason.AWAITS_CERTIFICATE],
+)
+def test_no_return_to_a_failed_version_is_advised(earlier, reason):
+    before = {
+        SHOP: [ConfigOutcome(1, 4, ConfigResult.FAILED if earlier else ConfigResult.HEALTHY, 0, earlier)]
+    }
+    fields = {"uncertified" if earlier is Reason.AWAITS_CERTIFICATE else "outcomes": before}
+    result = result_in(on_athens(failed(SHOP, reason), **fields), replace(SCOPE, approval=5))
+    assert (result.to_roll_back, result.can_be_reverted) == (([], False) if earlier else ([SHOP], True))
+
+
+def with_broken_page(caller, called, *, is_sole_cause):
+    conditions = [failed(called, Reason.BREAKS_CALLER), failed(caller, Reason.SITE_FAILING)]
+    calls = {caller: {called: CallResult(1, (1,), 1, is_sole_cause)}}
+    return reports(athens={"conditions": conditions, "calls": calls})
+
+
+@pytest.mark.parametrize("ends", [(SHOP, GITEA), (GITEA, SHOP)])
+def test_a_service_and_its_caller_that_changed_together_share_a_broken_page(ends):
+    scope = replace(SCOPE, others={GITEA: ["d" * 40], "blog@athens": ["e" * 40]})
+    result = result_in(with_broken_page(*ends, is_sole_cause=False), scope)
+    assert (result.state, result.scope.together) == (ChangeState.FAILED, ["d" * 40])
+    assert not result_in(with_broken_page(*ends, is_sole_cause=True), scope).scope.together
+
+
+@pytest.mark.parametrize("shows_output", [True, False])
+def test_a_change_waits_while_a_service_that_it_calls_breaks_its_page(shows_output):
+    result = result_in(with_broken_page(SHOP, GITEA, is_sole_cause=True))
+    assert result.state is ChangeState.WAITING
+    assert GITEA in render_comment(result, CommentFacts(shows_output=shows_output))
+    assert result_in(with_site_result(ConfigResult.HEALTHY)).state is ChangeState.DONE
 
 
 @pytest.fixture

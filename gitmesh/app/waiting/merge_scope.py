@@ -54,6 +54,10 @@ def find_scope(
         commit=commit,
         previous=changes.history.commit_before(approval),
         together=together,
+        others={
+            id_: _commits_altering(id_, [*earlier, *later])
+            for id_ in sorted(altered.keys() - deployed.keys())
+        },
         services={id_: events.get(id_, HistoryEvent.CHANGED) for id_ in parts},
         parts=parts,
         renewed=[] if together else renewed,  # another of the changes may have requested it
@@ -74,6 +78,10 @@ def _with_superseded(own: ChangeStep, earlier: Sequence[ChangeStep]) -> tuple[se
             names.update(each for each in step.subjects.services if module_of(each) not in step.previews)
             together[:0] = step.commits
     return names, together
+
+
+def _commits_altering(id_: str, steps: Sequence[ChangeStep]) -> list[str]:
+    return [commit for each in steps if overlap([id_], each.altered) for commit in each.commits]
 
 
 def _under_new_leads(deployed: _Altered, events: Mapping[str, HistoryEvent]) -> _Altered:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.app.checks.edited_tags import describe_edited_tag
 from gitmesh.app.errors import CommandError, UsageError
@@ -18,6 +19,7 @@ from gitmesh.app.status.published import open_readable
 from gitmesh.app.status.query import expiry_error, filter_status, status_errors
 from gitmesh.app.waiting.await_deployment import await_deployment
 from gitmesh.app.waiting.pushed_change import sites_of, tolerating_earlier_failures, with_commit
+from gitmesh.app.waiting.shared_failure import inherited_services
 from gitmesh.app.waiting.sync_rounds import Polling
 from gitmesh.app.workspace.checkout import Checkout, find_mesh_folder, open_mesh
 from gitmesh.app.workspace.clone_layout import warn_about_layout
@@ -60,10 +62,16 @@ def sync_mesh(
     checkout = open_readable(repo)
     _check_pushed(checkout.folder)
     with status_errors(repo):
-        expected, sites = _expect(checkout, request)
-        verdict = await_deployment(checkout, expected, minutes, on_waiting, Polling(sites=sites))
+        verdict = _await_request(checkout, request, minutes, on_waiting)
+        main = checkout.fetched()  # later edits are checked against the record in the clone
+        if verdict.is_done and (inherited := inherited_services(main, verdict.expected)):
+            names, only_serving = (
+                [*verdict.expected.names, *inherited],
+                {*request.only_serving} - {*inherited},
+            )
+            wider = replace(request, names=names, only_serving=only_serving)
+            verdict = _await_request(checkout, wider, minutes, on_waiting)
         status = verdict.status
-        checkout.fetched()  # later edits are checked against the record in the clone
         if verdict.is_deployed and verdict.state is not ChangeState.SUPERSEDED:
             _check_names(checkout.folder, status, request.names or ())  # a new service is unknown until then
             if status.stale:
@@ -72,6 +80,13 @@ def sync_mesh(
     if requests := unmerged_requests(checkout.folder):
         warn(safe(f"note: open pull requests are not deployed until they are merged: {' '.join(requests)}"))
     return verdict
+
+
+def _await_request(
+    checkout: Checkout, request: SyncRequest, minutes: int, on_waiting: Callable[[str], None]
+) -> ChangeVerdict:
+    expected, sites = _expect(checkout, request)
+    return await_deployment(checkout, expected, minutes, on_waiting, Polling(sites=sites))
 
 
 def _expect(checkout: Checkout, request: SyncRequest) -> tuple[Expectation, dict[str, Site]]:

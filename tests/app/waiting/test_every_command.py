@@ -28,6 +28,7 @@ from gitmesh.cli.release_output import finish_release
 from gitmesh.core.model.backup import BackupReport, BackupStatus
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
 from gitmesh.core.model.frozen_text import format_failed_job
+from gitmesh.core.model.revision import RevisionPart
 from gitmesh.core.model.transfer import TransferPhase
 from tests.app.publish.team import Team
 from tests.app.waiting.scripted_nodes import APPROVED, SEQ, failed, runs, waiting
@@ -310,7 +311,7 @@ def test_verdict_of_each_command(waits, name):
 )
 def test_verdict_on_a_merged_pull_request(expected, names):
     """The controller does not wait or request sites, so it has no column."""
-    scope = MergeScope(services={SHOP: HistoryEvent.CHANGED})
+    scope = MergeScope(services={SHOP: HistoryEvent.CHANGED}, parts={SHOP: frozenset([RevisionPart.CONFIG])})
     for name in names.split(", "):
         status = STATES[name](Expectation()).status
         assert judge_merge(scope, expect_merge(scope, status), status).state is expected, name

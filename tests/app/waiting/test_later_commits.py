@@ -3,14 +3,16 @@
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.app.waiting import sync
 from gitmesh.app.waiting.pushed_change import LaterCommits
 from gitmesh.app.waiting.shared_failure import with_shared_failure
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.assess.expectation import Evidence, Expectation
-from gitmesh.assess.verdict import judge
+from gitmesh.assess.verdict import ChangeState, judge
 from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.front_page import CallResult
 from gitmesh.report.status.verdict import closing_lines
-from tests.app.waiting.scripted_nodes import failed
+from tests.app.waiting.scripted_nodes import failed, runs
 from tests.app.waiting.shop_mesh import NEW, SHOP, reports
 from tests.world import World, git
 
@@ -72,3 +74,45 @@ def test_a_failure_lists_the_earlier_changes_of_its_service_that_were_deployed_w
 
     write_service(world, "shop", "http")
     assert failed_wait(world, reason).shared_failure is None
+
+
+@pytest.fixture
+def world(tmp_path):
+    made = World.begin(tmp_path)
+    for name in ("shop", "blog"):
+        write_service(made, name, "http")
+    deploy(made)
+    return made
+
+
+def test_a_wait_inherits_the_services_of_a_change_that_its_commit_supersedes(world, monkeypatch):
+    for name in ("shop", "blog"):
+        write_service(world, name, "http", "admin")
+    world.commit_push()
+    write_service(world, "shop", "http", "admin", "metrics")
+    commit = deploy(world)
+    status = reports(
+        athens={
+            "conditions": [failed("blog@athens", Reason.UNHEALTHY)],
+            "assignments": runs(SHOP, "blog@athens"),
+        }
+    )
+    evidence = Evidence(replace(status, commit=commit))
+    monkeypatch.setattr(sync, "await_deployment", lambda _, expected, *__: judge(expected, evidence))
+    verdict = sync.sync_mesh(world.mesh, sync.SyncRequest(names=[SHOP], is_pushed=True), 0, print)
+    assert (verdict.state, verdict.expected.names) == (ChangeState.FAILED, [SHOP, "blog@athens"])
+
+    write_service(world, "blog", "http")
+    later = LaterCommits(OperatorClone(world.mesh), commit)
+    assert later.add_to(Evidence(replace(reports(), commit=deploy(world)))).replaced
+
+
+def test_a_broken_page_lists_the_change_of_its_caller_that_followed_in_the_same_deployment(world):
+    write_service(world, "shop", "http", "admin")
+    own = world.commit_push()
+    write_service(world, "blog", "http", "admin")
+    of_caller, calls = deploy(world), {"blog@athens": {SHOP: CallResult(1, (1,), 1)}}
+    status = reports(athens={"conditions": [failed(SHOP, Reason.BREAKS_CALLER)], "calls": calls})
+    expected = Expectation(commit=own, names=[SHOP], healthy=True, awaits_timers=False)
+    verdict = judge(expected, Evidence(replace(status, commit=of_caller), is_descendant=True))
+    assert list(with_shared_failure(verdict, world.mesh).shared_failure.changes) == [of_caller]
