@@ -217,7 +217,7 @@ def _deploy_sites(lab: Lab) -> None:
     wait_until(lambda: all(visit(lab, f"{name}.example.org")[0] == 200 for name in _SERVICES))
 
 
-def _add_author(lab: Lab, gitea: GiteaServer) -> Author:
+def add_author(lab: Lab, gitea: GiteaServer) -> Author:
     gitea.create_user(DEVELOPER)
     gitea.api("PUT", f"{_API}/collaborators/{DEVELOPER}", {"permission": "write"})
     token = gitea.create_token("write:repository", "write:issue", "read:user", user=DEVELOPER)
@@ -239,4 +239,4 @@ def team_mesh(temporary: pytest.TempPathFactory) -> Iterator[Author]:
     with started_mesh(temporary, add_second_node) as lab, lab_gitea(lab) as gitea:
         _deploy_sites(lab)
         move_to_forge(gitea, lambda line: in_clone(lab, f"{WITH_TOKEN} && {line}"))
-        yield _add_author(lab, gitea)
+        yield add_author(lab, gitea)
