@@ -139,4 +139,6 @@ def _watched_site(url: str, service: str, edge: str, mesh: Mesh) -> WatchedSite:
     lead, *others = addresses
     module = mesh.modules.get(module_of(service))
     page = module.front_page if module else DEFAULT_FRONT_PAGE
-    return WatchedSite(url, service, edge, lead, _logs_requests(mesh, edge), tuple(others), page)
+    return WatchedSite(
+        url, service, edge, lead, _logs_requests(mesh, edge), replica_addresses=tuple(others), page=page
+    )

@@ -19,7 +19,7 @@ from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.deploy.reports import outdated_nodes
 from gitmesh.deploy.revocations import is_new_vault_revoked
 from gitmesh.repo.conversions.old_meshes import MeshFiles, is_maintenance, upgrade_refusal
-from gitmesh.repo.conversions.releases import is_old_format, is_old_mesh, names_old_release, predates
+from gitmesh.repo.conversions.releases import changes_format, is_old_format, is_old_mesh, names_old_release
 from gitmesh.repo.git.transport import DamagedRepoError, RepoError
 from gitmesh.trust.documents import Root
 from gitmesh.trust.errors import VerificationError
@@ -75,11 +75,7 @@ def find_reader_blocker(origin: Origin, state: RemoteState, files: Mapping[str, 
     """
     if oversized := describe_oversized(files):
         return Blocker(oversized, SHRINK_HINT, refused=True)
-    if (
-        not files
-        or state.head is None
-        or not predates(state.head.deploy.formats, format_of(state.mesh.gitmesh))
-    ):
+    if not files or state.head is None or not changes_format(state.head.deploy.formats, state.mesh):
         return None
     # A recovery cannot wait, because nodes report anew only once they have its deployment.
     old, new = state.head.trusted.root.roles, state.trusted.root.roles

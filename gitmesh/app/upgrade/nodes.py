@@ -88,10 +88,9 @@ def inspect_node(checkout: Checkout, name: str, health: NodeHealth, script: str 
         # Only `start` writes this file. A repository that was set up manually may have custom hooks.
         f"test -e {SSH_CONFIG} && test -d {bare_repo(checkout.mesh.name)} && echo 'hooks installed'\n"
         f"{UFW_LACKS_IPV6_RULE} && echo 'ufw-ipv6 missing'\n"
-        f"{script}\n"
     )
     try:
-        survey = Survey.of(route, extra_facts)
+        survey = Survey.of(route, extra_facts + script)
     except CommandError as error:
         readiness = Readiness.UNREACHABLE
         fix = error.command or route.command_line

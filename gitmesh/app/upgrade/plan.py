@@ -117,7 +117,15 @@ def plan_upgrade(
         changes, refusals = release_changes(checkout, errors)
         if base:
             require_separable(base, MeshChange(COMMIT_TITLE, changes))
-    return UpgradePlan(checkout, nodes, not names, sorted(changes), refusals, pending, errors)
+    return UpgradePlan(
+        checkout,
+        nodes,
+        not names,
+        sorted(changes),
+        refusals=refusals,
+        pending=pending,
+        intended_errors=errors,
+    )
 
 
 def _pending_services(main: Checkout, health_by_node: Mapping[str, NodeHealth]) -> list[str]:

@@ -57,6 +57,7 @@ def watch_pages(
     bundle: OpenedBundle,
     summary: ApplySummary,
     runtime: Runtime,
+    *,
     exempt: Collection[str],
     now: int,
 ) -> dict[str, PageWatch]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gitmesh.core.model.format_versions import PREVIOUS_FORMAT, can_read
+from gitmesh.core.model.format_versions import PREVIOUS_FORMAT, can_read, format_of
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import EMPTY, Record
 
@@ -26,3 +26,8 @@ def names_old_release(mesh: Mesh) -> bool:
 def is_old_format(formats: str | None) -> bool:
     """Return whether a record or deployment has a format that this release reads, but does not write."""
     return predates(formats, PREVIOUS_FORMAT)
+
+
+def changes_format(deployed: str | None, mesh: Mesh) -> bool:
+    """Return whether the mesh's next deployment has a newer format than the `deployed` one."""
+    return predates(deployed, format_of(mesh.gitmesh))

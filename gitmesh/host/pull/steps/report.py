@@ -182,7 +182,7 @@ def _record_outcomes(node: LocalNode, work: StepResults, result: PullResult) -> 
     watches: dict[str, PageWatch] = {}
 
     def watch(exempt: Collection[str]) -> dict[str, PageWatch]:
-        watches.update(watch_pages(node.root, bundle, summary, runtime, exempt, node.now))
+        watches.update(watch_pages(node.root, bundle, summary, runtime, exempt=exempt, now=node.now))
         return watches
 
     with suppress(OSError):  # a full disk must not prevent the report

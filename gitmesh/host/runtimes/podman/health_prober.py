@@ -125,7 +125,7 @@ class HealthProber:
             return PageResponse()  # the port may speak gRPC or TLS, or be unused
         if response and response.status and limit <= QUICK_PAGE_SECONDS:
             self.probed.append(
-                ProbeTarget(address, page.port, page.path, page.https, page.host, response.status)
+                ProbeTarget(address, page.port, page.path, page.https, page.host, status=response.status)
             )
         return response
 
