@@ -227,6 +227,7 @@ def _values_by_module() -> dict[str, dict[str, object]]:
             "load": "gitmesh restore shop@athens.database -",
             "then": "",
         },
+        "app/upgrade/nodes.py": {"script": "true"},  # the requests for front pages are a Python program
         "host/adapters/git.py": {"account.vault": True},
         "host/backup/wal/replay.py": {"text": "true"},  # each constant is checked on its own
         "host/data/drivers/mariadb.py": {"blocks": 2**20, "server": _SERVER},
