@@ -398,6 +398,7 @@ def test_node_commands_on_a_workstation_suggest_sync(
 @pytest.mark.system
 def test_setting_a_secret_takes_one_command(mesh: World) -> None:
     mesh.commit_push()
+    mesh.deploy()  # or the wait would also answer for the copy on the unreachable node
     git(mesh.mesh, "config", "user.name", "operator")
     git(mesh.mesh, "config", "user.email", "operator@example.org")
     words = ["set", "notes@athens", "env.TOKEN", "--secret", "--sync", "--repo", str(mesh.mesh)]
