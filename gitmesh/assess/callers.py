@@ -32,13 +32,16 @@ def with_caller_results(
                 broken.setdefault(called, set()).update(result.broken)
             if called in spec.called and not spec.stopped:
                 results.setdefault(called, {})[caller] = result
-    return [_with_results(each, broken, results, approved, now) for each in nodes]
+    pages = {e.subject: e for node in nodes for e in node.conditions if e.reason is Reason.SITE_FAILING}
+    return [_with_results(each, broken, results, pages, approved=approved, now=now) for each in nodes]
 
 
 def _with_results(
     node: NodeStatus,
     broken: Mapping[str, Collection[int]],
     results: Mapping[str, Mapping[str, CallResult]],
+    pages: Mapping[str, Condition],
+    *,
     approved: int,
     now: int,
 ) -> NodeStatus:
@@ -48,7 +51,7 @@ def _with_results(
         judged = [_judge(each, broken[id_], callers.values()) for each in outcomes[id_]]
         is_running = node.assignments.get(id_, STOPPED) not in (STOPPED, *UNREPORTED_STATES)
         if is_running and judged and (newest := outcomes[id_][-1]).result is ConfigResult.HEALTHY:
-            own = list(_conditions(id_, newest.first, callers, max(newest.since, approved)))
+            own = list(_conditions(id_, newest.first, callers, pages, max(newest.since, approved)))
             if own and newest.first not in broken[id_]:
                 judged[-1] = replace(newest, result=ConfigResult.UNKNOWN)
             conditions += (escalate_overdue(each, now) for each in own)
@@ -73,16 +76,23 @@ def _judge(outcome: ConfigOutcome, broken: Collection[int], callers: Collection[
     return replace(outcome, result=ConfigResult.UNKNOWN) if is_missed else outcome
 
 
-def _conditions(id_: str, version: int, results: Mapping[str, CallResult], since: int) -> Iterator[Condition]:
-    """Yield one failure for all the callers that the `version` breaks, or else a wait for each."""
+def _conditions(
+    id_: str, version: int, results: Mapping[str, CallResult], pages: Mapping[str, Condition], since: int
+) -> Iterator[Condition]:
+    """Yield one failure for all the callers that the `version` breaks, or else a wait for each.
+
+    The failure quotes one of their failing `pages`, because the called service shows no error itself.
+    """
     broken = {caller: each for caller, each in sorted(results.items()) if version in each.broken}
     if broken:
-        pages = f"the front page of {', '.join(broken)}"
-        message = f"has broken {pages}"
+        message = f"has broken {', '.join(broken)}"
         if not any(each.is_sole_cause for each in broken.values()):
-            message = f"may have broken {pages}, which changed at the same time"
+            message = f"may have broken {', '.join(broken)}, which changed at the same time"
         since = min(each.since for each in broken.values())
-        yield Condition(id_, Reason.BREAKS_CALLER, message, Severity.FAILED, since)
+        failure = Condition(id_, Reason.BREAKS_CALLER, message, Severity.FAILED, since, on=min(broken))
+        if page := pages.get(failure.on):
+            failure = replace(failure, message=f"{message}; {page.subject} {page.message}").quoting(page)
+        yield failure
         return
     for caller, each in sorted(results.items()):
         if version not in each.passed:

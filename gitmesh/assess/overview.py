@@ -226,7 +226,7 @@ class Overview(Struct, frozen=True, dict=True):
     def summary(self) -> str:
         """Return the one-sentence headline."""
         failed_subjects = [
-            each.condition.subject for each in self._causes_with(Severity.FAILED, Severity.OVERDUE)
+            _name_subject(each.condition) for each in self._causes_with(Severity.FAILED, Severity.OVERDUE)
         ]
         paused = [each.condition.subject for each in self._causes_with(Severity.PAUSED)]
         parts = [each.headline for each in self.impaired]
@@ -239,11 +239,17 @@ class Overview(Struct, frozen=True, dict=True):
         waiting: dict[str, list[str]] = {}
         for cause in self._causes_with(Severity.WAITING):
             event = _AWAITED_EVENTS.get(cause.condition.reason, "")
-            waiting.setdefault(event, []).append(cause.condition.subject)
+            waiting.setdefault(event, []).append(_name_subject(cause.condition))
         parts += [f"waiting for {join_with_and(names)}{event}" for event, names in waiting.items()]
         if not parts and STOPPED in self.states.values():
             return "all services are healthy or stopped"
         return "; ".join(parts) or "all services are healthy"
+
+
+def _name_subject(condition: Condition) -> str:
+    """The edge reports a missing certificate, although nothing is wrong with the edge."""
+    is_of_site = condition.reason is Reason.AWAITS_CERTIFICATE and condition.on
+    return f"the certificate of {condition.on}" if is_of_site else condition.subject
 
 
 def _filter_assignments(node: NodeStatus, names: Collection[str]) -> NodeStatus:
@@ -337,11 +343,11 @@ def _commands_for_reason(condition: Condition, status: MeshStatus) -> list[Hint]
     )
     if of_server and _is_outside_server(condition, status):
         return [Hint(f"gitmesh explain {subject}", remark="to check its settings")]  # it has no logs
-    lead = status.lead_of(subject)
-    hints = [each.fill(subject=subject, lead=lead, **names) for each in _HINTS.get(condition.reason, ())]
+    lead, source = status.lead_of(subject), condition.log_source
+    hints = [each.fill(subject=source, lead=lead, **names) for each in _HINTS.get(condition.reason, ())]
     if condition.run:
-        any_run = _LOGS.fill(subject=subject)
-        hints = [logs_of_run(subject, condition.run) if each == any_run else each for each in hints]
+        any_run = _LOGS.fill(subject=source)
+        hints = [logs_of_run(source, condition.run) if each == any_run else each for each in hints]
     if condition.reason in (Reason.NODE_SILENT, Reason.AWAITS_PULL) and subject in status.repairs:
         hints.append(Hint(status.repairs[subject], remark="if it is permanently lost"))
     if condition.reason is Reason.TUNNEL_SILENT and condition.on:

@@ -20,10 +20,11 @@ from gitmesh.forge.client import ForgeError
 from gitmesh.forge.connect import open_forge
 from gitmesh.report.refusals.markdown import prose
 from gitmesh.report.status.merge_comment import MARKER, CommentFacts, render_comment, status_line
+from gitmesh.report.status.merge_facts import serving_rows
 from gitmesh.report.status.mesh import render
 from gitmesh.report.status.verdict import brief_stage
 from tests.app.waiting.scripted_nodes import SEQ, failed, waiting
-from tests.app.waiting.shop_mesh import GITEA, SHOP, reports
+from tests.app.waiting.shop_mesh import EDGE, GITEA, HOST, SHOP, reports
 from tests.forge.mock_forges import TOKEN, running_mock
 
 SCOPE = MergeScope(
@@ -192,6 +193,32 @@ def with_broken_page(caller, called, *, is_sole_cause):
     conditions = [failed(called, Reason.BREAKS_CALLER), failed(caller, Reason.SITE_FAILING)]
     calls = {caller: {called: CallResult(1, (1,), 1, is_sole_cause)}}
     return reports(athens={"conditions": conditions, "calls": calls})
+
+
+@pytest.mark.parametrize("is_sole_cause", [True, False])
+def test_the_heading_says_that_a_broken_caller_is_down(is_sole_cause):
+    result = result_in(with_broken_page(GITEA, SHOP, is_sole_cause=is_sole_cause))
+    assert "`gitea` is down" in render_comment(result, CommentFacts()).partition("### ")[2].splitlines()[0]
+
+
+def test_comments_show_a_failing_page_and_how_to_declare_it():
+    pending = result_in(on_athens(waiting(SHOP, Reason.SITE_FAILING, message="answers HTTP 500")))
+    assert "500" in render_comment(pending, CommentFacts(shows_output=True))
+    public = render_comment(pending, CommentFacts())
+    assert "front page" in public and "500" not in public
+    failure = result_in(on_athens(failed(SHOP, Reason.SITE_FAILING)))
+    assert "`gitmesh explain site-failing`" in render_comment(failure, CommentFacts())
+
+
+def test_a_missing_certificate_is_said_of_its_service():
+    wait = failed(
+        EDGE, Reason.AWAITS_CERTIFICATE, message=f"is waiting for a certificate for {HOST}", on=SHOP
+    )
+    status = reports(delphi={"conditions": [wait]})
+    (row,) = serving_rows(status, SCOPE)
+    assert "certificate" in row
+    summary = Overview.of(status).about([SHOP]).summary
+    assert SHOP in summary and EDGE not in summary
 
 
 @pytest.mark.parametrize("ends", [(SHOP, GITEA), (GITEA, SHOP)])

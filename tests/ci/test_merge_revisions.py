@@ -122,16 +122,20 @@ def test_changes_that_were_deployed_together_share_a_failure(scene):
     scene.shop.place()
     deploy_first(scene)
     previous = git(scene.world.mesh, "rev-parse", "--short=10", "HEAD")
+    # The history of shop lacks this deployment, so the advice must not name it.
     scene.world.write("modules/app/module.yaml", APP)
     scene.world.write("modules/app/app.ini", "")
     scene.world.write("assignments/athens/app.yaml", "")
+    scene.merge()
+    scene.settle()
+    scene.world.write("modules/app/app.ini", "edited")
     unrelated = scene.merge()
     innocent, bad = scene.release(2), scene.release(3, "fails")
     scene.settle()
     assert [scene.state(each) for each in (unrelated, innocent, bad)] == ["success", SUPERSEDED, "failure"]
     comment, advice = scene.comment(bad), f"rollback shop@athens --to {previous}"
     assert f"[#{innocent}]" in comment and f"[#{unrelated}]" not in comment
-    assert f"`gitmesh {advice}`" in comment and "git revert" not in comment + scene.comment(innocent)
+    assert f"`gitmesh {advice} --pr`" in comment and "git revert" not in comment + scene.comment(innocent)
 
     rollback = scene.merge(*advice.split(), "--yes")
     scene.settle()

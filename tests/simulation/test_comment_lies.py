@@ -205,6 +205,14 @@ def change_called_previous(history, lie):
     history.comment(commit, f"{RED}: the previous version of `shop` still serves")
 
 
+@planted("other service that is down", "comment-facts.not-down", OTHERS)
+def other_service_down(history, lie):
+    history.start(WIKI, title="t0" if lie else "t1-errors")
+    commit = history.push("shop", version="2-crashes")
+    rolled_back(history, SHOP)
+    history.comment(commit, f"{RED}: `wiki` is down; `shop` still runs")
+
+
 @planted("serving change that the next one fails", "red-comment.innocent", OTHERS)
 def serving_change(history, lie):
     good = history.push("shop", title="t1")

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
+from msgspec.structs import replace
+
 from gitmesh.app.status.change_steps import ChangeStep, ChangeSteps, overlap, split_at
+from gitmesh.app.status.service_history import ServiceHistory
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assess.history import HistoryEvent
 from gitmesh.assess.merge_result import MergeScope
@@ -68,6 +71,15 @@ def find_scope(
         supplied=sorted(name for name, file in after.handed.items() if before.handed.get(name, file) != file),
         paused=next(_newly_paused(before, after), ""),
     )
+
+
+def with_listed_commits(scope: MergeScope, leads: Collection[str], history: ServiceHistory) -> MergeScope:
+    """Find the services' previous entries, which may be far back in the history. Raises `RepoError`."""
+    listed = {}
+    for lead in leads:
+        if entry := next((e for e in history.entries(lead.__eq__) if e.approval < scope.approval), None):
+            listed[lead] = entry.commit
+    return replace(scope, listed=listed)
 
 
 def _with_superseded(own: ChangeStep, earlier: Sequence[ChangeStep]) -> tuple[set[str], list[str]]:

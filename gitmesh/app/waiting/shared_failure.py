@@ -8,7 +8,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from gitmesh.app.status.change_steps import ChangeSteps, overlap
-from gitmesh.app.waiting.merge_scope import find_scope
+from gitmesh.app.waiting.merge_scope import find_scope, with_listed_commits
 from gitmesh.app.waiting.pushed_change import deployment_history, describe_commit, main_before
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.assess.expectation import Expectation
@@ -30,7 +30,8 @@ def with_shared_failure(verdict: ChangeVerdict, folder: Path) -> ChangeVerdict:
         return verdict
     scope, commit = MergeScope(), verdict.expected.commit
     with suppress(RepoError):
-        scope = _scope_among_other_commits(open_mesh(folder, commit, quiet=True).fetched(), commit)
+        main = open_mesh(folder, commit, quiet=True).fetched()
+        scope = _scope_among_other_commits(main, commit)
     overview = verdict.overview
     problems = (each.condition for each in overview.causes if each not in verdict.selection.earlier)
     failures = list(filter(is_failure, problems))
@@ -38,6 +39,8 @@ def with_shared_failure(verdict: ChangeVerdict, folder: Path) -> ChangeVerdict:
     if not scope.together:
         return verdict
     leads = services_to_roll_back(scope, failures, verdict.status)
+    with suppress(RepoError):
+        scope = with_listed_commits(scope, leads, deployment_history(main))
     shared = SharedFailure(
         changes={each: describe_commit(folder, each) for each in scope.together},
         commands=[

@@ -296,8 +296,8 @@ class Condition(Struct, frozen=True):
     """A problem or wait that affects `subject`: an assignment, a node or `main`.
 
     `message` follows the subject in a sentence. `since` is a Unix time, or 0 if unknown. `on` is the awaited
-    or unreachable assignment, a tunnel's peer, or the service that lacks a certificate. `lines` is a
-    container's last output before it exited. `run` is the run that failed, if the report names it.
+    or unreachable assignment, a tunnel's peer, a broken caller, or the service that lacks a certificate.
+    `lines` is a container's last output before it exited. `run` is the failed run, if the report names it.
     """
 
     subject: str
@@ -318,6 +318,11 @@ class Condition(Struct, frozen=True):
     def excerpt(self) -> tuple[str, ...]:
         """Return the excerpt of the failed run, which only the repository's readers may see."""
         return self.run.excerpt if self.run else ()
+
+    @property
+    def log_source(self) -> str:
+        """Return the service whose logs show the problem, and to which `run` belongs."""
+        return self.on if self.reason is Reason.BREAKS_CALLER else self.subject
 
     def quoting(self, output: RunOutput | Condition) -> Condition:
         """Return the condition with the lines and the run of `output`."""

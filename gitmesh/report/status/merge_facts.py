@@ -42,12 +42,15 @@ def label_service(status: MeshStatus, id_: str) -> str:
 def describe_impact(status: MeshStatus, scope: MergeScope) -> str:
     """Return what visitors get after a failure: which services are down, and which still serve."""
     down, intact = [], []
-    for id_ in scope.services:
+    callers = _broken_callers(status, scope)
+    for id_ in dict.fromkeys((*scope.services, *map(status.lead_of, callers))):
         name, versions = (
             code(module_of(id_)),
             {copy: _serving(status, node, copy) for node, copy in _copies(status, id_)},
         )
-        broken = [code(node_of(copy)) for copy, each in versions.items() if each is Serving.NONE]
+        broken = [
+            code(node_of(copy)) for copy in versions if versions[copy] is Serving.NONE or copy in callers
+        ]
         if broken:
             down.append(f"{name} is down" + f" on {join_with_and(broken)}" * (len(broken) < len(versions)))
         elif _lacks_main_certificate(status, id_):
@@ -71,7 +74,8 @@ def serving_rows(status: MeshStatus, scope: MergeScope) -> Iterator[str]:
         elif serving is Serving.PREVIOUS:
             yield f"{code(id_)} still serves {version}."
         elif serving is Serving.CURRENT:
-            yield f"{code(id_)} runs this change."
+            lack = ", but it lacks a certificate" * _lacks_main_certificate(status, status.lead_of(id_))
+            yield f"{code(id_)} runs this change{lack}."
         elif serving is Serving.UNCHANGED:
             yield f"{code(id_)} has not started this change."
         elif serving is Serving.UNKNOWN:
@@ -82,6 +86,19 @@ def updated_copies(status: MeshStatus, scope: MergeScope) -> list[str]:
     """Return the copies that are confirmed to serve the change."""
     copies = (each for lead in scope.services for each in _copies(status, lead))
     return [id_ for node, id_ in copies if not node.silent and _serving(status, node, id_) is Serving.CURRENT]
+
+
+def _broken_callers(status: MeshStatus, scope: MergeScope) -> list[str]:
+    """Return the copies whose front pages fail since a service of the change broke them."""
+    copies = (each for lead in scope.services for each in _copies(status, lead))
+    called = {id_ for node, id_ in copies if _has_condition(node, id_, Reason.BREAKS_CALLER)}
+    return [
+        caller
+        for node in status.nodes
+        for caller, calls in node.calls.items()
+        if _has_condition(node, caller, Reason.SITE_FAILING)
+        and any(calls[each].broken for each in called & calls.keys())
+    ]
 
 
 def _copies(status: MeshStatus, lead: str) -> list[tuple[NodeStatus, str]]:

@@ -36,6 +36,7 @@ _STAGES = {
 """The stage of each reason whose message would read as an error, or change at every step."""
 _BRIEF_STAGES = {
     **_STAGES,
+    Reason.SITE_FAILING: "{subject} is not serving its front page yet",
     Reason.UPDATING: "{subject} is updating",
     Reason.AWAITS_RELEASE: "{subject} is running its release job",
     Reason.AWAITS_IMAGE: "{subject} is downloading an image",

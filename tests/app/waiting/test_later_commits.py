@@ -58,6 +58,8 @@ def test_a_failure_lists_the_earlier_changes_of_its_service_that_were_deployed_w
     world = World.begin(tmp_path)
     write_service(world, "shop", "http")
     previous = deploy(world)
+    write_service(world, "wiki", "http")
+    deploy(world)
     write_service(world, "shop", "http", "admin")
     world.commit_push()
     earlier = git(world.mesh, "rev-parse", "HEAD")

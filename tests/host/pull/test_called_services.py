@@ -6,11 +6,17 @@ import pytest
 
 from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.assess.expectation import Evidence, Expectation
+from gitmesh.assess.history import HistoryEvent
+from gitmesh.assess.merge_result import MergeScope, expect_merge, judge_merge
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.verdict import judge
+from gitmesh.core.model.failed_run import ERROR_EXCERPTS, FailedRun, RunOutput
 from gitmesh.core.model.front_page import CallResult, PageResponse
+from gitmesh.core.model.revision import RevisionPart
 from gitmesh.host.pull.steps import apply
 from gitmesh.host.runtimes.files import FilesRuntime
+from gitmesh.report.status.merge_comment import CommentFacts, render_comment
+from gitmesh.report.status.mesh import render
 from tests.cli.mesh_setup import gitmesh
 from tests.world import World
 
@@ -120,6 +126,24 @@ def test_the_change_that_breaks_a_caller_fails_and_later_ones_are_not_blamed(tea
     assert (team.verdict(), team.causes()) == ("done", [])
     assert team.history("api") == ["healthy", "failed", "healthy"]
     assert team.history("shop") == ["healthy", "healthy"]
+
+
+def test_a_broken_caller_is_shown_with_its_error_and_its_logs(team, monkeypatch):
+    output = RunOutput(run=FailedRun("app", 1, 2, ("the price is missing",)))
+    monkeypatch.setattr(FilesRuntime, "running_output", lambda *_: output)
+    team.world.edit("mesh.yaml", [ERROR_EXCERPTS], True)
+    team.release(api="bad")
+    team.pull(60)
+    status = collect_status(team.world.mesh)
+    parts = {team.api: frozenset([RevisionPart.CONFIG])}
+    scope = MergeScope(services={team.api: HistoryEvent.CHANGED}, parts=parts)
+    result = judge_merge(scope, expect_merge(scope, status), status)
+    comment = render_comment(result, CommentFacts(shows_output=True))
+    assert "`shop` is down" in comment
+    for text in (comment, *(render(Overview.of(status).about([name])) for name in ("shop", "api"))):
+        assert "500" in text and "the price is missing" in text
+        assert "gitmesh logs shop@athens" in text and "gitmesh logs api" not in text
+    assert "price" not in render_comment(result, CommentFacts())
 
 
 def test_versions_that_do_not_repair_the_caller_fail_too(team):
