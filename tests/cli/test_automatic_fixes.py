@@ -254,7 +254,6 @@ MANUAL_FIX_CASES = {
     "resource-name-bad": "the provider's author chooses its names",
     "resource-name-changed": "only the operator knows whether the data was copied",
     "resource-name-held": "the provider's author chooses its names",
-    "schema--a-path-of-the-host": "as a requirement it would be another directory, and empty",
     "reference-unknown--a-seat": DESIGN,
     "schema--a-fifth-kind-of-provider": DESIGN,
     "schema--a-file-inside-a-mount": "the software looks for it at that path",
