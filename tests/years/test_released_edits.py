@@ -16,7 +16,7 @@ from gitmesh.app.nodes.install import Survey
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.converted_files import upgrade_changes
 from gitmesh.app.workspace.old_mesh import UpgradeNeededError, require_permitted_edit
-from gitmesh.core.model.format_versions import FORMAT
+from gitmesh.core.model.format_versions import PREVIOUS_FORMAT
 from gitmesh.core.model.ids import node_of
 from gitmesh.deploy.agenda import UnsignableError
 from gitmesh.deploy.blockers import MIXED_RELEASES
@@ -235,7 +235,7 @@ def test_revocation_is_deployed_once_the_other_nodes_can_read_it(release: str, t
 
     for node in ("delphi", "sparta"):
         world.pull(node)
-    assert world.deploy().held is None and deployed_format(house) == FORMAT
+    assert world.deploy().held is None and deployed_format(house) == PREVIOUS_FORMAT
     assert read_slice(world.joined()["nodes/athens/slice.json"]).state == "revoked"
 
 

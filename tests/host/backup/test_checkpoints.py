@@ -64,7 +64,7 @@ def test_an_interrupted_first_backup_continues(
             raise BackupError("stopped", BackupCause.INTERRUPTED)
 
     data = fill(tmp_path / "da[t]a", *NAMES)
-    options: dict[str, Any] = {"extended": True, "live": {"data": live}, "previous": 100}
+    options: dict[str, Any] = {"live": {"data": live}, "previous": 100}
     with fails(BackupCause.INTERRUPTED):
         take(store.with_progress(interrupt), data, **options)
     expire_points(store, 1, ())

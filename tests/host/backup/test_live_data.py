@@ -20,7 +20,7 @@ from gitmesh.host.backup.restic import BackupCause, Repository, Saved
 from gitmesh.host.node.data_lock import is_being_dumped
 from tests.host.backup.test_points import fails, interrupt, repository, take  # noqa: F401 - a fixture
 
-MEDIA: dict[str, Any] = {"extended": True, "live": {"data": ("files/media", "missing")}}
+MEDIA: dict[str, Any] = {"live": {"data": ("files/media", "missing")}}
 
 
 @pytest.fixture
