@@ -119,7 +119,8 @@ def data_at_risk(status: MeshStatus) -> list[DataAtRisk]:
             (_loss_with_points(saved, declared.seconds, status.now), Protection.POINTS),
         ]
         known = [(seconds, how) for seconds, how in choices if seconds is not None]
-        seconds, protection = min(known) if known else (None, Protection.NONE)
+        otherwise = Protection.POINTS if saved.unlisted else Protection.NONE
+        seconds, protection = min(known) if known else (None, otherwise)
         found.append(replace(declared, protection=protection, seconds=seconds, reported=True))
     return found
 

@@ -226,7 +226,8 @@ def unassessed(earlier: Iterable[AlertFinding], status: MeshStatus | None) -> It
 
     That includes a rejected release while its service starts, because the node may be trying it again.
     """
-    silent = {id_ for node in (status.nodes if status else ()) if node.silent for id_ in node.assignments}
+    nodes = status.nodes if status else ()
+    silent = {id_ for node in nodes if node.silent or node.is_incomplete for id_ in node.assignments}
     starting = deploying(status) if status else set()
     for each in earlier:
         may_be_retried = each.kind.startswith(Reason.ROLLED_BACK) and each.subject in starting

@@ -58,7 +58,7 @@ def _restore_commands(
     def has_points(name: str) -> bool:
         saved = sets.get(name, BackupStatus())
         has_moved = len(record.backups.get(record.of(name).as_, ())) > 1  # its new node may not list them yet
-        return bool(saved.points or (saved.due and has_moved))
+        return bool(saved.points or saved.unlisted or (saved.due and has_moved))
 
     def keeps_data_there(entry: AssignmentRecord) -> bool:
         arrived = entry.resources.keys() - {*entry.transferring, *entry.data_at}

@@ -140,6 +140,11 @@ class NodeStatus(Struct, frozen=True):
         )
 
     @property
+    def is_incomplete(self) -> bool:
+        """Return whether a full disk ended the node's pull before it had looked at its services."""
+        return self.serving is None and any(each.reason is Reason.DISK_FULL for each in self.conditions)
+
+    @property
     def is_overdue(self) -> bool:
         """Return whether the node should have accepted the deployment by now."""
         waits = (
@@ -163,6 +168,8 @@ class NodeStatus(Struct, frozen=True):
         """
         if self.serving is not None:
             return id_ in self.serving
+        if self.is_incomplete:
+            return False
         # The outcomes of a removed copy stay in the report.
         newest = () if id_ in self.not_installed else self.outcomes.get(id_, ())[-1:]
         return any(each.result is ConfigResult.HEALTHY or each.serving for each in newest)

@@ -252,6 +252,7 @@ def test_a_failure_stays_open_while_no_report_refutes_it():
     earlier = [*reported(failed(SHOP, Reason.ROLLED_BACK), failed(STORE, Reason.UNHEALTHY)), *dead("athens")]
     assert kept(mesh_with()) == set() and kept(None) == {SHOP, STORE}
     assert kept(mesh_with(failed("sparta", Reason.NODE_SILENT))) == {STORE}
+    assert kept(mesh_with(failed("sparta", Reason.DISK_FULL))) == {STORE}
     assert kept(mesh_with(waiting(SHOP, Reason.STARTING), waiting(STORE, Reason.STARTING))) == {SHOP}
 
 

@@ -183,10 +183,8 @@ def _values_by_module() -> dict[str, dict[str, object]]:
             "port": 443,
             "count": 10,
         },
-        "app/remove_node/vault_logs.py": {
-            "query.server": "postgres@sparta",
-            "query.identity": "postgres_sparta",
-            "query.generation": 1,
+        "app/remove_node/vault_backups.py": {
+            "words": ["postgres@sparta", "--last-log", "postgres_sparta", "1"]
         },
         "app/roles/controller_access.py": {
             "origins": [f"ssh://git@127.0.0.1:22{_FIRST.repo}", _FIRST.origin],

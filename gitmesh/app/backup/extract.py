@@ -155,9 +155,10 @@ def _read_point(request: ExtractRequest, root: Path) -> Iterator[tuple[Extractio
     with access.node_errors("restore"), confine_network(root), RootDir(root) as files:
         job = _select_job(request.name, LocalNode.read(read_installation(root), files, int(time.time())))
         files.make_directory(BACKUP_CACHE, 0o700)
-        if isinstance(job, RemovedBackup) and job.state.status.awaits_final:
+        # Another node may have added points since the last listing.
+        if job.state.status.awaits_final or not job.state.status.points:
             try:
-                job.refresh()  # another node may have added the final point since the last listing
+                job.refresh()
             except BackupError as error:
                 why = without_secrets(str(error), job.bundle)
                 raise CommandError(f"cannot list the restore points of {job.name}: {why}") from None

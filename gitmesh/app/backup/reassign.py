@@ -41,6 +41,8 @@ class RestoreSubject(Struct, frozen=True):
     changes: Changes
     awaits_final: bool = False
     """Whether it was removed, and `points` lacks the final one that its node still has to take."""
+    is_unlisted: bool = False
+    """Whether its node has yet to read the storage, so that `points` is unknown."""
 
 
 def find_restore_subject(checkout: Checkout, status: MeshStatus, name: str) -> RestoreSubject:
@@ -60,7 +62,9 @@ def find_restore_subject(checkout: Checkout, status: MeshStatus, name: str) -> R
     if assignment.id not in checkout.record.assignments:
         checkout = replace(checkout, record=checkout.resolve()[0].record)
     if (saved := backups_of(status).sets.get(assignment.id)) and not changes:
-        return RestoreSubject(assignment.id, saved.points, checkout, changes)
+        return RestoreSubject(
+            assignment.id, saved.points, checkout, changes, is_unlisted=bool(saved.unlisted)
+        )
     kept = {each.identity: each for each in removed_applications(status)}.get(identity_of(assignment, None))
     is_early = bool(changes and kept and kept.awaits_final)
     return RestoreSubject(assignment.id, kept.points if kept else (), checkout, changes, is_early)

@@ -54,7 +54,9 @@ def no_points_error(subject: RestoreSubject, at: str | None) -> CommandError:
             shlex.join(["gitmesh", "restore", owners[0], *(["--at", at] if at else []), "--dry-run"]),
         )
     lines = [f"the node of {id_} reports no restore point", "to load a database dump, pass its FILE"]
-    if _may_have_unlisted_points(subject):
+    if subject.is_unlisted:
+        lines[0] = f"the restore points of {id_} are unknown, because its node has not read the storage yet"
+    elif _may_have_unlisted_points(subject):
         lines.insert(1, "if it has just moved there, repeat this command once its points are listed")
     return CommandError(
         "\n".join(lines),

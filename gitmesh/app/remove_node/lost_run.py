@@ -26,7 +26,7 @@ from gitmesh.app.remove_node.lost_preview import check_nodes, manual_rotations, 
 from gitmesh.app.remove_node.plan import RemovalPreview, dns_changes
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.remove_node.run import RemovalRun
-from gitmesh.app.remove_node.vault_logs import read_through_vault
+from gitmesh.app.remove_node.vault_backups import list_through_vault, read_through_vault
 from gitmesh.app.status.published import (
     PublishedMesh,
     fetch_with_reports,
@@ -57,6 +57,8 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
     _logs: LostLogs | None = None
     _accepted_offers: set[str] = field(default_factory=set)
     _points: dict[str, Point | None] = field(default_factory=dict)
+    _unlisted: dict[str, str] = field(default_factory=dict)
+    """Why the storage could not be asked for an assignment's points."""
     _returned: list[str] = field(default_factory=list)
     _confirmed: Sequence[LostService] | None = None
     """The losses that the operator has accepted in this run."""
@@ -66,7 +68,7 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
         plan = self._plan(removal)
         if plan.needs_consent:
             self.choice.check_names(plan.services)
-        return preview_loss(removal, plan, self._published)
+        return self._describe(removal, plan)
 
     def run(self) -> None:
         self._check_is_ordinary()
@@ -76,6 +78,16 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
         plan = self._revoke()  # transfers that have ended meanwhile may change the plan
         self._move_services(plan)
         self._await_services(plan)
+
+    def _describe(self, removal: Removal, plan: LossPlan) -> RemovalPreview:
+        preview = preview_loss(removal, plan, self._published)
+        doubts = (
+            f"the restore points of {id_} could not be listed, so it is not restored: {why}; "
+            "to restore it with the others, fix that and repeat this command"
+            for id_, why in self._unlisted.items()
+        )
+        losses = [replace(each, unlisted=each.assignment in self._unlisted) for each in preview.losses]
+        return replace(preview, losses=losses, warnings=[*preview.warnings, *doubts])
 
     def _check_is_ordinary(self) -> Checkout:
         """Return the clone's last commit. Origin is not contacted, because the node may have hosted it."""
@@ -90,7 +102,7 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
         is_proposed = plan.needs_consent and self._commits.find_proposal(RemovalCommit.REVOCATION)
         if not is_proposed and (plan.needs_consent or self._has_unconfirmed_moves(plan)):
             plan = self._offer_databases(removal, plan)
-            self.review(preview_loss(removal, plan, self._published))
+            self.review(self._describe(removal, plan))
             self._check_moves_again(plan)
             self._confirmed = plan.services
         if plan.needs_consent:
@@ -201,11 +213,19 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
         )
 
     def _point_of(self, checkout: Checkout, id_: str) -> Point | None:
-        """Return the newest reported point. It is chosen once, so that the operator is asked once."""
+        """Return the newest point. It is chosen once, so that the operator is asked once."""
         if id_ not in self._points:
-            newest_first = iter(sorted(self._reported_points(id_), reverse=True))
-            self._points[id_] = choose_point(checkout, id_, newest_first, self.consent)
+            points = self._reported_points(id_) or self._stored_points(checkout, id_)
+            self._points[id_] = choose_point(checkout, id_, iter(sorted(points, reverse=True)), self.consent)
         return self._points[id_]
+
+    def _stored_points(self, checkout: Checkout, id_: str) -> Sequence[Point]:
+        """Ask the storage, because a node's last report may be incomplete or older than its first point."""
+        try:
+            return list_through_vault(checkout, id_)
+        except CommandError as error:  # which must not keep the other services down
+            self._unlisted[id_] = " ".join(error.message.split())
+            return ()
 
     def _reported_points(self, id_: str) -> Sequence[Point]:
         points = list[Point]()

@@ -58,6 +58,7 @@ class DataLoss(Struct, frozen=True, kw_only=True):
     """What an assignment loses with a node: at most `age` seconds of writes after its `point`'s `time`.
 
     `empty` requirements start without data. `missing` ones have no backup, and wait for the operator.
+    If the storage is `unlisted`, because it could not be read, they may have one.
     An `unchanged` service has been stopped since before its point. `queues` are the volumes of its own Redis.
     With `has_later_database`, `--latest-database` would lose fewer writes.
     """
@@ -69,6 +70,7 @@ class DataLoss(Struct, frozen=True, kw_only=True):
     fallback: bool = False
     empty: tuple[str, ...] = ()
     missing: tuple[str, ...] = ()
+    unlisted: bool = False
     unchanged: bool = False
     queues: tuple[str, ...] = ()
     data: tuple[DataOutcome, ...] = ()

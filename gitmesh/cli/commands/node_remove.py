@@ -75,6 +75,7 @@ _EXIT_WAITING = 75
     is_staged=True,
 )
 @click.option("--last-log", type=(str, int), hidden=True)  # the vault's end of --lost, for the server OLD
+@click.option("--list-points", type=(str, int), hidden=True)  # the same for the application OLD
 @hidden_root_option
 @repo_option
 def remove_node(
@@ -89,6 +90,7 @@ def remove_node(
     yes: bool,
     wait: int,
     last_log: tuple[str, int] | None,
+    list_points: tuple[str, int] | None,
     root: Path,
     repo: Path | None,
     form: str,
@@ -111,7 +113,7 @@ def remove_node(
     from gitmesh.app.remove_node.commits import OperatorNeededError, RemovalState
     from gitmesh.app.remove_node.lost_run import LOST_NODE_GUIDE, LostNodeRemoval
     from gitmesh.app.remove_node.run import NodeRemoval
-    from gitmesh.app.remove_node.vault_logs import answer_log_query
+    from gitmesh.app.remove_node.vault_backups import answer_log_query, answer_points_query
     from gitmesh.app.remove_node.waits import RemovalWaits
     from gitmesh.app.workspace.checkout import open_settings
     from gitmesh.app.workspace.operator_clone import OperatorClone
@@ -136,6 +138,9 @@ def remove_node(
     protect_process_memory()
     if last_log:
         click.echo(answer_log_query(root, LostLogQuery(old, *last_log)))
+        return
+    if list_points:
+        click.echo(answer_points_query(root, old, *list_points))
         return
     state, preview, waiting = RemovalState.REMOVED, None, None
     with report_errors_as(form):
@@ -218,11 +223,14 @@ def _describe_loss(loss: DataLoss) -> Iterator[str]:
     details = [] if is_lossless else list(describe_outcomes(loss.data))
     if loss.has_later_database:
         details.append(describe_alternative(loss.assignment))
+    missing = f"has NO BACKUP of {', '.join(loss.missing)}, and waits for your own copy or --fresh"
+    if loss.unlisted:
+        missing = f"may have a backup of {', '.join(loss.missing)}, and waits for `gitmesh restore`"
     effects = {
         f"returns to {in_utc(loss.time)}, and loses {writes}": loss.time and not details,
         "uses a fallback point": loss.fallback,
         f"starts empty ({', '.join(loss.empty)})": loss.empty,
-        f"has NO BACKUP of {', '.join(loss.missing)}, and waits for your own copy or --fresh": loss.missing,
+        missing: loss.missing,
         f"loses any jobs that wait in its own Redis ({', '.join(loss.queues)})": loss.queues,
     }
     yield f"{loss.assignment} {'; '.join(text for text, applies in effects.items() if applies)}".rstrip()

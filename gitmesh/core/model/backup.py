@@ -305,6 +305,8 @@ class BackupStatus(Struct, frozen=True, kw_only=True):
     """The last assignment ID of a removed application, which is reported under its identity."""
     awaits_final: bool | None = None
     """Whether a removed application's final point may be missing from `points`."""
+    unlisted: bool | None = None
+    """Whether `points` is empty only because the node has yet to list the storage. Format 0.8.0 added it."""
 
 
 class FinalStatus(Struct, frozen=True):

@@ -54,7 +54,12 @@ def backup_summary(status: MeshStatus) -> Iterator[str]:
             yield f"awaiting a final backup: {name}, which is stopped (last backup: {last})"
     # During a move, the new node has not yet listed the points that the old node took.
     moving = {each.subject for each in conditions if each.reason == Reason.TRANSFERRING}
-    if missing := [name for name, each in sets.items() if not each.points and name not in moving]:
+    unlisted = [name for name, each in report.sets.items() if each.unlisted and name not in moving]
+    if unlisted:
+        yield f"backups unknown, because the storage has not been read yet: {join_with_and(unlisted)}"
+    if missing := [
+        name for name, each in sets.items() if not (each.points or each.unlisted or name in moving)
+    ]:
         yield f"no backup yet: {join_with_and(missing)}"
     finals = (each for node in status.nodes for each in (node.backups.final or {}).values())
     if pending := sorted(each.assignment for each in finals if each.pending):
@@ -152,7 +157,8 @@ def set_table(report: BackupReport, now: int, screen: Screen = PIPE) -> Iterator
             continue  # "never" would contradict the line about this server's log
         last, size = (each.points[-1].time, format_size(each.points[-1].size)) if each.points else (0, "-")
         due = in_utc(max(each.due, now)) if each.due else "not scheduled"
-        rows.append((name, format_ago(last, now), size, str(len(each.points)), _verification(each, now), due))
+        known = (format_ago(last, now), size, str(len(each.points)), _verification(each, now))
+        rows.append((name, *(("unknown", "-", "-", "-") if each.unlisted else known), due))
     yield from screen.table(("NAME", "LAST BACKUP", "SIZE", "POINTS", "VERIFIED", "NEXT BACKUP"), rows)
     for line in (*_fallback_lines(report.sets, now), *progress_lines(report.sets), *_uncovered_lines(report)):
         yield from screen.wrap(line, indent=2)

@@ -86,7 +86,8 @@ def main_of(world):
 @pytest.mark.usefixtures("unreachable")
 def test_silent_ssh_is_no_proof_while_the_node_reports(world):
     def warnings():
-        return [each for each in run(world, f"{LOST} --dry-run")[1]["plan"]["warnings"] if "athens" in each]
+        found = run(world, f"{LOST} --dry-run")[1]["plan"]["warnings"]
+        return [each for each in found if each.startswith("athens")]
 
     assert not warnings()
     world.pull("athens")

@@ -147,6 +147,10 @@ class ApplicationBackup(BackupJob):
         password = self.secret(self._set.passwords[generation - 1])
         return repository_of(self.storage(), self.identity, generation, password)
 
+    def refresh(self) -> None:
+        """List the points into `state`. Raises `BackupError`."""
+        self.state.status = replace(self.state.status, points=self._list())
+
     def _list(self) -> tuple[Point, ...]:
         generations = range(1, self._generation + 1)
         return tuple(point for each in generations for point in list_points(self.repository(each), each))

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.backup import BackupReport, backup_purge_id
 from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.format_versions import awaits_upgrade
 from gitmesh.core.model.wal import LogState, LogStatus
 from gitmesh.host.adapters.base import BackendDownError, BackendTimeoutError, RejectedError
 from gitmesh.host.backup.job import RESUMABLE_CAUSES, BackupJob
@@ -105,6 +106,8 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
             continue
         if is_running:
             status = replace(status, progress=job.state.progress)
+        if not (job.state.opened or status.points or awaits_upgrade(bundle.verified.deploy.formats)):
+            status = replace(status, unlisted=True)
         listed = retained_points(status.points, spec.settings.keep).union(status.points[-_RECENT_POINTS:])
         due = (status.due or bundle.verified.approval.issued) * job.scheduled
         sets[job.name] = replace(status, due=due, points=tuple(sorted(listed)))

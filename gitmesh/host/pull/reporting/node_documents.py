@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from gitmesh import __version__
 from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.codec import DecodeError, decode, encode
@@ -21,6 +23,7 @@ from gitmesh.core.model.rotation import Phase
 from gitmesh.core.model.service_outcomes import ConfigOutcome
 from gitmesh.core.model.trait import Trait
 from gitmesh.core.model.transfer import TransferProgress
+from gitmesh.core.model.wal import LogState
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.outbox import Outbox, SentDocument, mailbox_ref
 from gitmesh.host.node.state import APPLIED, FAILED
@@ -51,6 +54,8 @@ from gitmesh.trust.witness import held_confirm
 _DEPLOY_KEYS = ("deploy_seq", "deploy_sha256")
 _MAX_COMPLETE_REPORT = 1 << 20
 """The size in bytes above which a report is summarised, so that `status` no longer names every consumer."""
+_UPLOAD_DELAY_SECONDS = 120
+"""How far the uploads of a log may lag before a report calls them late."""
 _Entry = TypeVar("_Entry")
 _Calls = dict[str, dict[str, CallResult]]
 _Outcomes = dict[str, tuple[ConfigOutcome, ...]]
@@ -188,7 +193,35 @@ def _report_content(
         **({"transfers": encode(result.transfers)} if result.transfers else {}),
         **({"backups": encode(result.backups.report)} if result.backups and result.backups.report else {}),
         **({} if result.remotes is None else {"remotes": encode(result.remotes)}),
+        **_last_known_sections(result, outbox),
     }
+
+
+def _last_known_sections(result: PullResult, outbox: Outbox) -> dict[str, Json]:
+    """Repeat the sections that this pull has not looked at, because an absent one would mean "none".
+
+    The others come from the node's files, or are evidence of success, without which a reader waits.
+    """
+    last = outbox.last_sent(mailbox_ref("report", result.node))
+    said, unchecked = last.said or {}, list[str]()
+    if result.serving is None:
+        unchecked += ("orphans", "images")
+    if result.backups is None:
+        unchecked += ("backups", "remotes", "warnings")
+    known = {key: said[key] for key in unchecked if key in said}
+    if "backups" in known:
+        known["backups"] = encode(_backups_as_of(decode(BackupReport, known["backups"]), last.when))
+    return known
+
+
+def _backups_as_of(backups: BackupReport, reported: int) -> BackupReport:
+    """Return an earlier report without its claims that tasks and uploads go on."""
+    sets = {name: replace(each, progress=None) for name, each in backups.sets.items()}
+    logs = dict(backups.logs or {})
+    for id_, each in logs.items():
+        if each.state is LogState.SAVING and not each.unsaved_since:
+            logs[id_] = replace(each, unsaved_since=reported - _UPLOAD_DELAY_SECONDS)
+    return replace(backups, sets=sets, logs=logs or None, requests=None)
 
 
 def _confirmations(result: PullResult, outbox: Outbox) -> Json:

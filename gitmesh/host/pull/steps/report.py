@@ -30,6 +30,7 @@ from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.host.node.disks import DISK_FULL_ERRNOS
 from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.node.outbox import load_outbox
+from gitmesh.host.node.pause import active_pause
 from gitmesh.host.providers.provision import ProvisionResult
 from gitmesh.host.pull.first_logins import untested_waits
 from gitmesh.host.pull.image_check import follow_image_check
@@ -111,8 +112,9 @@ def report_full_disk(node: LocalNode) -> None:
     bundle = reopen(node, last_accepted(node).accepted, Notes())
     if bundle is not None:
         maintain_git_reserve(node.root, bundle.declaration)
-        result = PullResult(node.name)
+        result = PullResult(node.name, paused=active_pause(node.root, None, node.now))
         _add_findings(node, result, [], bundle, is_disk_full=True)
+        _add_stored_evidence(node, result, bundle)
         contents = outgoing_documents(
             bundle.verified, None, result, ProvisionResult(), load_outbox(node.root)
         )
@@ -166,12 +168,17 @@ def _publish(
     # Forged documents must not silence this node. A replaced node's refs now belong to its successor.
     misled = isinstance(error, VerificationError) and error.why is not VerificationReason.NOT_MY_KEY
     if seen := verified.newest or (current if misled or is_disk_full else None):
-        if not awaits_upgrade(seen.verified.deploy.formats):  # the previous release rejects these keys
-            result.calls, result.uncertified = call_results(node.root), uncertified_periods(node.root)
+        _add_stored_evidence(node, result, seen)
         contents = outgoing_documents(seen.verified, current, result, provision, load_outbox(node.root))
         sender = Sender(node, seen, restart_tallies(result.restarts or ()))
         if is_disk_full or not _push(sender, contents, result, surroundings):
             sender.report_from_memory(contents)
+
+
+def _add_stored_evidence(node: LocalNode, result: PullResult, seen: OpenedBundle) -> None:
+    """Add the broken calls and missing certificates, without which the outcomes would look healthy."""
+    if not awaits_upgrade(seen.verified.deploy.formats):  # the previous release rejects these keys
+        result.calls, result.uncertified = call_results(node.root), uncertified_periods(node.root)
 
 
 def _record_outcomes(node: LocalNode, work: StepResults, result: PullResult) -> None:
@@ -186,6 +193,8 @@ def _record_outcomes(node: LocalNode, work: StepResults, result: PullResult) -> 
         return watches
 
     with suppress(OSError):  # a full disk must not prevent the report
+        # First, so that no success is stored or confirmed if the record against it cannot be written.
+        record_certificates(node.root, bundle.declaration, result.conditions, provided.passed, approval)
         working = record_outcomes(
             node.root,
             filled,
@@ -204,7 +213,6 @@ def _record_outcomes(node: LocalNode, work: StepResults, result: PullResult) -> 
         # A caller's open connection may still lead to a container that drains.
         draining = {id_ for id_, each in node.state.applied().assignments.items() if each.draining}
         result.running_versions = {id_: working[id_].version for id_ in working.keys() - draining}
-        record_certificates(node.root, bundle.declaration, result.conditions, provided.passed, approval)
     # These stay out of `result.failed`, which decides the pull's exit code.
     if sites := list(page_conditions(watches, summary, runtime)):
         before, redact = _reported_conditions(node, bundle), _redactor(node, bundle, secret_masker(bundle))
