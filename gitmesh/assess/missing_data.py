@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from gitmesh.assess.backups import backups_of
 from gitmesh.assess.status import REVOKED, MeshStatus
+from gitmesh.core.data.orphans import SQL_CONTRACTS
 from gitmesh.core.model.backup import BackupStatus
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.record import AssignmentRecord, Record
@@ -35,7 +36,7 @@ def with_restore_advice(status: MeshStatus, record: Record) -> MeshStatus:
     def restore_command(id_: str) -> str:
         """Rows may name files, so a service that has lost a directory returns to its point as a whole."""
         replay = "" if id_ in without_files else _replay_options(status, record.of(id_), sets.get(id_))
-        return f"gitmesh restore {id_}{replay}"
+        return f"gitmesh restore {id_}{replay or ' --at latest'}"
 
     for id_ in lacking:
         sources = {each.node for each in record.of(id_).moving.values()}
@@ -46,7 +47,7 @@ def with_restore_advice(status: MeshStatus, record: Record) -> MeshStatus:
         elif commands := list(_restore_commands(id_, sets, record, restore_command)):
             restores[id_] = commands
     nodes = [
-        replace(node, conditions=[_with_advice(each, restores) for each in node.conditions])
+        replace(node, conditions=[_with_advice(each, restores, record) for each in node.conditions])
         for node in status.nodes
     ]
     return replace(status, nodes=nodes, restores=restores)
@@ -88,10 +89,14 @@ def _replay_options(status: MeshStatus, entry: AssignmentRecord, saved: BackupSt
     return ""
 
 
-def _with_advice(condition: Condition, restores: Mapping[str, Sequence[str]]) -> Condition:
+def _with_advice(condition: Condition, restores: Mapping[str, Sequence[str]], record: Record) -> Condition:
     """Put the commands first, because alerts truncate a message."""
     if condition.subject not in restores or not lacks_data(condition):
         return condition
     commands = ", then ".join(restores[condition.subject])
     advice = f"lacks data that backups can replace; if the data is lost, run: {commands}"
-    return replace(condition, message=f"{advice}; details: {condition.subject} {condition.message}")
+    details = f"details: {condition.subject} {condition.message}"
+    resources = record.of(condition.subject).resources.values()
+    if condition.reason is Reason.DATA_MISSING and any(each.contract in SQL_CONTRACTS for each in resources):
+        advice += "; that rewinds its database too, unless you name the lost directories with --only"
+    return replace(condition, message=f"{advice}; {details}")

@@ -307,7 +307,7 @@ def move_steps(loss: Loss) -> list[str]:
             moved[each.assignment] = f"{moved.get(each.assignment, '')} --moved {each.requirement}"
     if moved:
         steps.append(
-            f"# once {loss.to} has pulled the deploy, run `gitmesh restore NAME` for each application"
+            f"# once {loss.to} has pulled the deploy, for each application: gitmesh restore NAME --at latest"
         )
         steps.append("# without restore points, restore each backup to the path that status shows; then:")
         steps.append("git fetch")

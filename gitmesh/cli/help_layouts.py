@@ -112,7 +112,7 @@ LAYOUTS = {
         common="--key --recovery-key --lost --storage-key --folder --yes",
         groups={
             "Storage options": "--storage-key --host-key --s3-region --s3-lookup",
-            "Restore options": "--allow-fallback --latest-database",
+            "Restore options": "--allow-fallback --latest-database --rewind-database",
         },
     ),
     "reveal": HelpLayout(

@@ -129,7 +129,7 @@ def _check_restores(app: App) -> Iterator[None]:
     scenario.delete(app)
     assert text not in scenario.read(app)
     yield
-    app.site.sh(f"gitmesh restore {app.module} --yes --wait 0")
+    app.site.sh(f"gitmesh restore {app.module} --at latest --yes --wait 0")
     yield
     app.site.sh(f"gitmesh sync {app.module}")
     assert text in scenario.read(app)

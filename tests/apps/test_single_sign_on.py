@@ -271,7 +271,7 @@ def test_new_user_does_not_inherit_the_ids_of_a_user_lost_in_a_restore(site: Sit
 
     site.sh("gitmesh backup run sso")
     lost = create_and_read_ids("lost")
-    site.sh("gitmesh restore sso --yes")
+    site.sh("gitmesh restore sso --at latest --yes")
     assert lost.isdisjoint(create_and_read_ids("newcomer"))
 
 

@@ -134,7 +134,7 @@ def test_restore_brings_back_an_attachment(site: Site, gitea: Gitea) -> None:
     site.sh("gitmesh backup run gitea")
     checked(gitea.browser.delete(f"/api/v1/{gitea.assets}/{attachment['id']}"))
     assert "NoSuchKey" in read_from_bucket(site, gitea.settings(), attachment)
-    site.sh("gitmesh restore gitea --yes --wait 15")
+    site.sh("gitmesh restore gitea --at latest --yes --wait 15")
     assert gitea.download(attachment) == attachment["name"]
     check_providers(site, gitea)
     wait_until(lambda: query(site, f'gitmesh_backup_last_timestamp_seconds{{name="gitea@{SECOND}"}} > 0'))

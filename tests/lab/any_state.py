@@ -47,6 +47,7 @@ _INSTANCES = {
     LOST_NOTES: f"--node {SECOND}",
     RECOVERED_NOTES: f"--node {SERVER}",
 }
+REWIND = " ".join(f"--rewind-database {each}" for each in ("gitea", "notes", *_INSTANCES))
 _MODULE = """\
 module: notes
 requires:
@@ -126,7 +127,7 @@ class AnyStateMesh(Workstation):
         host = f"root@{self.lab.addresses[machine]}"
         line = (
             f"GITEA_TOKEN=$(cat forge-token) gitmesh recover {STORAGE} {host} "
-            f"--storage-key {CREDENTIAL} {KEYS} --yes --wait 20"
+            f"--storage-key {CREDENTIAL} {KEYS} {REWIND} --yes --wait 20"
         )
         self.laptop.shell("rm -rf ~/example")
         for _ in range(2):
@@ -156,7 +157,7 @@ class AnyStateMesh(Workstation):
 
     def restore_removed(self, name: str) -> None:
         self.await_final_points()
-        self.deploy(f"gitmesh restore {name} --yes")
+        self.deploy(f"gitmesh restore {name} --at latest --yes")
         self.removed.remove(name)
         self.assert_healthy()
 

@@ -14,7 +14,8 @@ STORAGE = f"s3:http://{MESH}.1:8333/backups"
 CREDENTIAL = "/root/storage.key"
 """The laptop's file with the storage credential."""
 CLIENT = f"/usr/bin/python3 {PROJECT}/tests/lab/programs/attachments.py"
-RECOVER = recipe("Restore the first node").replace('"$URL"', STORAGE).strip() + " --yes"
+RECOVER = recipe("Restore the first node").replace('"$URL"', STORAGE).strip()
+RECOVER += " --yes --rewind-database gitea"
 KEYS = "--key ~/.gitmesh/example/root.key --recovery-key ~/.gitmesh/example/recovery.age"
 # restic spends half a second of every command on deriving its key. test_backup.py keeps the real keys.
 _RESTIC = f"""\

@@ -20,6 +20,7 @@ from tests.lab.any_state import (
     PREVIEW,
     RECOVERED_NOTES,
     REPLACED_NOTES,
+    REWIND,
     STOPPED,
     SUCCESSOR,
     AnyStateMesh,
@@ -98,7 +99,7 @@ def test_removed_service_returns_after_the_replacement(mesh: AnyStateMesh) -> No
 def test_lost_ordinary_node_is_removed(mesh: AnyStateMesh) -> None:
     mesh.write("before-loss")
     since_backup = mesh.back_up_and_lose(SECOND)
-    arguments = f"{SECOND} --to {SUCCESSOR} --lost"
+    arguments = f"{SECOND} --to {SUCCESSOR} --lost {REWIND}"
     plan = mesh.query(f"gitmesh node remove {arguments} --dry-run")["plan"]
     losses = {each["assignment"]: each for each in plan["losses"]}
     mesh.accept_loss(losses[f"gitea@{SECOND}"]["time"], since_backup)

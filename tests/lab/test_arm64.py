@@ -110,7 +110,8 @@ def test_application_stores_its_data_in_postgres(reader: Reader) -> None:
 def test_restore_returns_to_the_backup(reader: Reader) -> None:
     reader.gitmesh(f"backup enable {STORAGE} --storage-key {CREDENTIAL} --continuous 7d --yes")
     reader.write("undone")
-    reader.point = re.findall(r"restore point (\w{8})", reader.gitmesh("restore miniflux --yes"))[0]
+    plan = reader.gitmesh("restore miniflux --at latest --yes")
+    reader.point = re.findall(r"restore point (\w{8})", plan)[0]
     assert reader.titles() == {"saved"}
     assert "found 1000" in reader.sql(SEARCH)
 

@@ -114,7 +114,7 @@ def test_rows_match_files_when_read_with_plain_restic(house: LabMesh) -> None:
 def test_files_and_dumps_are_extracted_over_ssh(house: LabMesh) -> None:
     before = state(house)
     for path in ("data", "rows"):
-        house.sh(f"gitmesh restore notes --extract {path} --to ~/rescued")
+        house.sh(f"gitmesh restore notes --at latest --extract {path} --to ~/rescued")
     house.sh("test -f ~/rescued/data/note1 && grep -qx note1 ~/rescued/rows.sql")
     assert state(house) == before
 

@@ -186,7 +186,7 @@ def test_every_restored_row_has_its_file(library, count, restic):
     remove_files(node)
     listing = "gitmesh backup list --format json"
     library.until("the point is listed", lambda: point["id"] in library.sh(listing, check=False))
-    library.sh(f"touch {DATA}/rejected; gitmesh restore library --yes --wait 0; gitmesh deploy")
+    library.sh(f"touch {DATA}/rejected; gitmesh restore library --at latest --yes --wait 0; gitmesh deploy")
     ours, memory = run_measured(node, RESTORE)
     print(f"restore: {ours} s, {ours / plain:.2f}x plain, {memory} MiB")
 

@@ -221,7 +221,7 @@ def test_closed_previews_leave_nothing(operator: Workstation, without_previews: 
 def test_staging_gets_the_data_of_production_and_migrates_it(operator: Workstation) -> None:
     location = use_storage(operator, STAGING, "write", "replaced")
     operator.run(f"gitmesh backup run {PRODUCTION}")
-    operator.change(f"gitmesh restore {STAGING} --from {PRODUCTION} --yes")
+    operator.change(f"gitmesh restore {STAGING} --at latest --from {PRODUCTION} --yes")
     copied = use_storage(operator, STAGING, "read", json.dumps({STAGING: location}))
     assert copied == {STAGING: [[PRODUCTION], PRODUCTION]}
     query = shlex.quote("select version from events where kind = 'migrate' order by at")

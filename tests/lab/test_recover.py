@@ -97,7 +97,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 def test_restore_brings_back_matching_rows_and_files(site: Site, record_property: RecordProperty) -> None:
     before, after = site.take_point()
     started = time.monotonic()
-    site.run("cd example && gitmesh restore gitea --yes")
+    site.run("cd example && gitmesh restore gitea --at latest --yes")
     record_property("restore_seconds", round(time.monotonic() - started))
     site.assert_restored(before, after)
     assert site.booted[SECOND].shell(f"grep -rlx {max(after)}.txt /var/lib/mesh/gitea/data.replaced-*")
@@ -170,7 +170,7 @@ def test_removed_application_is_restored_with_its_database(site: Site) -> None:
     site.run("cd example && gitmesh remove gitea --sync")
     is_listed = "gitmesh backup list gitea | grep '^gitea_.*manual'"
     site.run(f"cd example; for _ in $(seq 60); do {is_listed} && exit; sleep 5; done; exit 1")
-    site.run("cd example && gitmesh restore gitea --yes")
+    site.run("cd example && gitmesh restore gitea --at latest --yes")
     site.assert_restored(before, after)
     site.await_health()
 

@@ -36,6 +36,7 @@ def test_machine_hosts_git_after_the_forge_is_lost(tmp_path: Path, host: str) ->
 
         recover = (
             f"gitmesh recover {STORAGE} admin@{booted.addresses[host]} --storage-key {CREDENTIAL} --yes "
+            "--rewind-database gitea "
             "--key ~/.gitmesh/example/root.key --recovery-key ~/.gitmesh/example/recovery.age"
         )
         if host != SERVER:

@@ -211,7 +211,7 @@ class Operations:
 
     @operation(lambda run: [STAGING] * (STAGING in run.services and run.services["notes"].state != "removed"))
     def copies_to_staging(self, name: str) -> None:
-        self.restore(name, "notes", "--from=notes", "--with-key=key")
+        self.restore(name, "notes", "--from=notes", "--with-key=key", "--at=latest")
 
     def restore(self, name: str, source: str, *options: str) -> None:
         start, point = self.world.now, self.request_restore(name, *options)
@@ -223,7 +223,7 @@ class Operations:
         """The final point must have every write, so the ledger's content stays."""
         self.services[name].state = "applied"
         try:
-            self.request_restore(name)
+            self.request_restore(name, "--at=latest")
         except _RefusedError:
             self.services[name].state = "removed"
             raise
@@ -249,7 +249,7 @@ class Operations:
         start = self.world.now
         self.house.lose(node)
         plan = _document(self.house.run(*command, "--dry-run", "--format=json"))["plan"]
-        self.house.run(*command)
+        self.house.run(*command, *(f"--rewind-database={each['assignment']}" for each in plan["losses"]))
         self.house.settle()
         for each in plan["losses"]:
             time = self.house.point_times[each["point"]] if each["point"] else None

@@ -312,7 +312,7 @@ def test_restore_point_of_a_release_is_restored(release: str, tmp_path: Path, mo
 
         run_upgrade(house)
         for each in ("gitea", *shops, *feeds):
-            house.run("restore", each, "--yes", "--wait=0")
+            house.run("restore", each, "--at=latest", "--yes", "--wait=0")
         for _ in range(MAX_DEPLOYS if feeds else 1):  # a replica follows its lead in a later deployment
             house.settle()
         house.see_through()

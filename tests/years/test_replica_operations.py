@@ -211,7 +211,7 @@ def test_restore_and_database_move_wait_for_every_replica(shop):
 
     seen, written = [], set()
     house.nodes.remove(replica)
-    house.run("restore", "shop", "--yes", "--wait=0")
+    house.run("restore", "shop", "--at=latest", "--yes", "--wait=0")
     house.settle()
     assert shop.rows("athens") == {"first", "unsaved"}
     finish_once_the_replica_returns()

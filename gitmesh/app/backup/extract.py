@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.backup.removed import find_removed
 from gitmesh.app.backup.run import select_sets
-from gitmesh.app.backup.select_point import select_point
+from gitmesh.app.backup.select_point import LATEST, PointQuestion, select_point
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.names import matching_ids, only_match
 from gitmesh.app.remote import access
@@ -81,10 +81,15 @@ class ExtractFailure(Struct, frozen=True):
 
 
 def open_extraction(
-    request: ExtractRequest, on: str | None, root: Path, repo: Path | None, credentials: Path | None
+    request: ExtractRequest,
+    on: str | None,
+    root: Path,
+    repo: Path | None,
+    credentials: Path | None,
+    ask_point: PointQuestion,
 ) -> AbstractContextManager[tuple[Extraction, Contents]]:
     """Start reading on the application's node, or the vault's if it was removed. Raises `CommandError`."""
-    route = access.Route(on or access.HERE)
+    route, points = access.Route(on or access.HERE), tuple[Point, ...]()
     if orphan := find_orphan(request.name, repo, credentials):
         if orphan.kind != "directory":
             raise wrong_command_error(request.name, orphan)
@@ -95,11 +100,13 @@ def open_extraction(
     elif on is None and root == Path("/") and not access.is_node_without_clone(root, repo):
         status = collect_status(repo, credentials)
         if removed := find_removed(status, request.name):
-            name, node = removed.identity, removed.node
+            name, node, points = removed.identity, removed.node, removed.points
         else:
             name = _select_name(request.name, [each for each in backups_of(status).sets if node_of(each)])
-            node = node_of(name)
+            node, points = node_of(name), backups_of(status).sets[name].points
         request, route = replace(request, name=name), access.route_to(node, repo)
+    if request.at is None and not (orphan or request.is_listing):
+        request = replace(request, at=ask_point(request.name, points))
     return _read_here(request, root) if route.host == access.HERE else _read_over_ssh(request, route)
 
 
@@ -164,7 +171,7 @@ def _read_point(request: ExtractRequest, root: Path) -> Iterator[tuple[Extractio
                 raise CommandError(f"cannot list the restore points of {job.name}: {why}") from None
         if not job.state.status.points:
             raise CommandError(f"{job.name} has no restore point", "gitmesh backup list")
-        point = select_point(job.name, job.state.status.points, request.at)
+        point = select_point(job.name, job.state.status.points, LATEST if request.at is None else request.at)
         try:
             with closing(PointReader(job.repository(point.generation), point, root / BACKUP_CACHE)) as reader:
                 path = reader.normalise(request.path)
@@ -198,7 +205,7 @@ def _select_job(name: str, node: LocalNode) -> ApplicationBackup | RemovedBackup
 def _read_over_ssh(request: ExtractRequest, route: access.Route) -> Iterator[tuple[Extraction, Contents]]:
     options = [f"--extract={request.path}", f"--send={'list' if request.is_listing else 'content'}"]
     options.append(f"--skip={request.skip}")
-    if request.at is not None:
+    if request.at not in (None, LATEST):  # a node's default, for which earlier releases have no name
         options.append(f"--at={request.at}")
     if request.folder is not None:
         options.append(f"--folder={request.folder}")

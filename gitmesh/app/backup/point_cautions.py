@@ -17,8 +17,8 @@ _AFTER_DAMAGE = {"manual": "`gitmesh backup run` took this point", AT_STOP: "thi
 """The reasons of points that an operator may cause while responding to damage."""
 
 
-def default_point_notes(points: Sequence[Point], chosen: Point) -> list[str]:
-    """Return a warning if the point that was selected by default may have been taken after the damage."""
+def latest_point_notes(points: Sequence[Point], chosen: Point) -> list[str]:
+    """Return a warning if the newest point, `chosen`, may have been taken after the damage."""
     earlier = [each for each in points if each < chosen]
     if chosen.reason not in _AFTER_DAMAGE or not earlier:
         return []

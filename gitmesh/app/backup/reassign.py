@@ -81,7 +81,7 @@ def require_former_servers(after: Checkout, status: MeshStatus, id_: str) -> Non
             raise RefusedError(
                 f"{id_} had its `{orphan.requirement}` on {orphan.where}, which was removed too\n"
                 "bring that server back first, then repeat this command",
-                f"gitmesh restore {servers[orphan.where]}",
+                f"gitmesh restore {servers[orphan.where]} --at latest",
             )
 
 
@@ -123,7 +123,9 @@ def _assignment_file(checkout: Checkout, removed: RemovedApplication, id_: str) 
             f"git log --diff-filter=D -- '*modules/{service.source_module}/*'",
         )
     if node is None or node.state == "revoked":
-        raise CommandError(f"`{node_of(id_)}` is not an active node", f"gitmesh restore {module}@NODE")
+        raise CommandError(
+            f"`{node_of(id_)}` is not an active node", f"gitmesh restore {module}@NODE --at latest"
+        )
     if (path := assignment_path(id_)) in checkout.files:
         raise CommandError(
             f"{id_} now names another application\nremove it first, or commit an assignment on "

@@ -10,11 +10,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.backup.copy_source import borrow_keys, describe_copy, require_copy_source
-from gitmesh.app.backup.point_cautions import default_point_notes, require_earlier_jobs
+from gitmesh.app.backup.point_cautions import latest_point_notes, require_earlier_jobs
 from gitmesh.app.backup.reassign import find_exposed_secrets, find_restore_subject, require_former_servers
 from gitmesh.app.backup.restored_images import ImageReset, image_resets
 from gitmesh.app.backup.select_log import LogChoice, describe_second, select_logs
-from gitmesh.app.backup.select_point import select_point
+from gitmesh.app.backup.select_point import LATEST, PointQuestion, select_point
 from gitmesh.app.backup.unlisted_points import awaits_listing, no_points_error
 from gitmesh.app.checks.stages import describe_refusal
 from gitmesh.app.edits.assignment_draft import open_assignment
@@ -128,11 +128,13 @@ def request_restore(
     confirm: Callable[[PointRestore], None],
     credentials: Path | None = None,
     *,
+    ask_point: PointQuestion,
     on_waiting: Callable[[str], None] | None = None,
 ) -> tuple[PointRestore, PushedBranch | None]:
     """Commit and push a restore, unless the same one is under way. Return its pull request, if any.
 
-    With `on_waiting`, first wait for the points of an application that has just moved.
+    Without `options.at`, `ask_point` supplies it. With `on_waiting`, first wait for the points of an
+    application that has just moved.
     """
     clone = OperatorClone(folder)
     if clone.branch() != "main":
@@ -150,7 +152,9 @@ def request_restore(
         require_former_servers(main.with_files(saved.changes), status, id_)
     source = None if options.from_ is None else require_copy_source(checkout, id_, options.from_)
     owner = find_restore_subject(main, status, source.id) if source else saved
-    if owner.awaits_final and options.at is None:
+    if options.at is None and owner.points:
+        options = replace(options, at=ask_point(owner.assignment, owner.points))
+    if owner.awaits_final and options.at in (None, LATEST):
         raise RefusedError(
             f"the final restore point of {name} has not been taken yet, so its last writes would be lost\n"
             "repeat this command once it is listed, or select an earlier point with --at",
@@ -230,6 +234,7 @@ def _plan_restore(
 ) -> tuple[PointRestore, Changes]:
     """Return the restore, and the changes of images and paths that accompany its request."""
     owner = source.id if source else id_
+    assert options.at is not None
     point = replay.moment or select_point(owner, points, options.at)
     available = [name for name in saved_data(checkout, owner, point) if name in data_nodes(checkout, id_)]
     if replay.logs:
@@ -288,7 +293,7 @@ def _plan_restore(
         images=image_resets(checkout.mesh, checkout.with_files(images).mesh, id_),
         trust_dump=options.trust_dump,
         logs=replay.logs,
-        notes=replay.notes if options.at else default_point_notes(points, point),
+        notes=latest_point_notes(points, point) if options.at == LATEST else replay.notes,
         absent=list(_absent_nodes(checkout, status, id_, parts)),
         stays_stopped=checkout.mesh.assignments[id_].stopped,
         last_consistent=max((each for each in points if each <= point and not each.fallback), default=None),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import UTC, tzinfo
 
 from gitmesh.app.errors import UsageError
@@ -12,6 +12,9 @@ from gitmesh.app.times import HOUR, TypedTime, read_time
 from gitmesh.core.model.backup import Point
 from gitmesh.text.wording import in_utc
 
+LATEST = "latest"
+PointQuestion = Callable[[str, Sequence[Point]], str]
+"""A function that gets an application's name and points, and returns the operator's value for `--at`."""
 _POINT_ID = re.compile(r"[0-9a-f]{4,}")
 _COMPACT_DATE = re.compile(r"20\d\d[01]\d[0-3]\d")
 
@@ -25,8 +28,8 @@ def restore_time(name: str, at: str, now: float, zone: tzinfo | None = UTC) -> T
     if (typed := read_time(at, now, zone)) is None:
         raise UsageError(
             f"--at: `{at}` is ambiguous or not a time\n"
-            "pass at least four characters of an ID, a date, or a time such as 18:04, '10 minutes ago', "
-            "'2027-01-31 18:04' (UTC) or '2027-01-31 19:04:30+01:00'",
+            "pass `latest`, at least four characters of an ID, a date, or a time such as 18:04, "
+            "'10 minutes ago', '2027-01-31 18:04' (UTC) or '2027-01-31 19:04:30+01:00'",
             f"gitmesh backup list {name}",
         )
     if not typed.has_date and typed.first_second > now:
@@ -42,9 +45,9 @@ def named_second(at: str) -> int | None:
     return typed.last_second if typed and typed.seconds < HOUR else None
 
 
-def select_point(name: str, points: Sequence[Point], at: str | None) -> Point:
+def select_point(name: str, points: Sequence[Point], at: str) -> Point:
     """Return the point whose ID starts with `at`, or the last one up to that time. Raises `UsageError`."""
-    if at is None:
+    if at == LATEST:
         return max(points)
     if named := [each for each in points if len(at) >= 4 and each.id.startswith(at)]:
         if len(named) > 1:

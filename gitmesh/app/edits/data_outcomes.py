@@ -77,7 +77,7 @@ def later_restore_command(service: LostService) -> str:
     commands = [_replay_command(service, name) for name in service.replayed]
     from_point = [name for name in service.parts if name not in service.replayed]
     if from_point or not commands:
-        at = f" --at {service.point.id}" if service.point else ""
+        at = f" --at {service.point.id if service.point else 'latest'}"
         only = "".join(
             f" --only {name}" for name in from_point if commands or {*service.surviving} - {*from_point}
         )
@@ -108,11 +108,13 @@ def dump_advice(id_: str, parts: Sequence[str], point: Point | None) -> str:
 class DatabaseChoice(Struct, frozen=True):
     """Which services get their latest database although their files return to a restore point.
 
-    The operator has given their `names`, or answers `ask`, which receives the service without that choice.
+    The operator has given their `names`, or the names of those to `rewind`. `ask` receives the others,
+    without their latest database, and returns the IDs of those that get it.
     """
 
     names: Sequence[str] = ()
-    ask: Callable[[LostService], bool] = lambda _: False
+    rewind: Sequence[str] = ()
+    ask: Callable[[Sequence[LostService]], set[str]] = lambda _: set()
 
     def check_names(self, services: Sequence[LostService]) -> None:
         """Raise `UsageError` for a mistyped name, which would let the intended database be replaced."""
@@ -121,6 +123,12 @@ class DatabaseChoice(Struct, frozen=True):
             if not matching_ids(name, known):
                 problem = f"--latest-database: `{name}` is not an affected service with a database"
                 raise UsageError(problem + candidates_hint(name, known))
+        for id_ in known:
+            if self.is_named(id_) and self._is_rewound(id_):
+                raise UsageError(f"--latest-database and --rewind-database both name {id_}\nomit one")
+
+    def _is_rewound(self, id_: str) -> bool:
+        return any(matching_ids(name, [id_]) for name in self.rewind)
 
     def is_named(self, id_: str) -> bool:
         return any(matching_ids(name, [id_]) for name in self.names)
@@ -128,4 +136,6 @@ class DatabaseChoice(Struct, frozen=True):
     def accepted_offers(self, services: Sequence[LostService], unchanged: Collection[str] = ()) -> set[str]:
         """Ask about each service that has the choice, unless it is named or `unchanged` since its point."""
         offered = (each for each in services if each.has_later_database and each.id not in unchanged)
-        return {each.id for each in offered if not self.is_named(each.id) and self.ask(each)}
+        return self.ask(
+            [each for each in offered if not (self.is_named(each.id) or self._is_rewound(each.id))]
+        )

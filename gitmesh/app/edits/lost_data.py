@@ -78,6 +78,10 @@ class LostService(Struct, frozen=True, kw_only=True):
         """Return whether `with_latest_database` would lose fewer writes."""
         return self.is_restored and self.with_latest_database() != self
 
+    @property
+    def rewinds_surviving_database(self) -> bool:
+        return self.is_restored and bool({*self.databases} & {*self.surviving} & {*self.parts})
+
     def with_latest_database(self) -> LostService:
         """Return the service with its surviving databases kept, and its lost ones replayed."""
         kept = {*self.databases} & {*self.surviving}

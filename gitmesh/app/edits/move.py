@@ -262,7 +262,7 @@ def _directory_copy_notes(after: Checkout, old: str, new: str, directories: list
         if target is not None and target.state == "revoked":
             yield f"its directories were on {node}, which is revoked: {listed}; restore them from a backup"
             if after.mesh.backup and record.backups.get(recorded.as_):
-                yield f"deploy this change, then run: gitmesh restore {new}"
+                yield f"deploy this change, then run: gitmesh restore {new} --at latest"
                 fix = lost_node_advice(after, node, node_of(new))
                 yield f"to restore all services of {node} instead, undo this edit and run: {fix}"
                 directories = [name for name in directories if name not in names]

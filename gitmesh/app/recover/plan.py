@@ -399,7 +399,9 @@ def _plan(
 
 def _with_chosen_databases(plan: RecoveryPlan, choice: DatabaseChoice) -> RecoveryPlan:
     choice.check_names(plan.services)
-    accepted = choice.accepted_offers(plan.services)
+    # A database that was moving may turn out to have arrived on a surviving node.
+    arrived = {id_: each for id_, each in plan.if_arrived.items() if each and each.rewinds_surviving_database}
+    accepted = choice.accepted_offers([arrived.get(each.id, each) for each in plan.services])
 
     def as_chosen(service: LostService) -> LostService:
         is_chosen = service.id in accepted or choice.is_named(service.id)

@@ -125,7 +125,7 @@ class LostNodeRemoval(RemovalRun, kw_only=True, dict=True):
     def _offer_databases(self, removal: Removal, plan: LossPlan) -> LossPlan:
         self.choice.check_names(plan.services)
         unchanged = [each.assignment for each in service_losses(plan, self._published) if each.unchanged]
-        self._accepted_offers = self.choice.accepted_offers(plan.services, unchanged)
+        self._accepted_offers |= self.choice.accepted_offers(plan.services, unchanged)
         return self._plan(removal) if self._accepted_offers else plan
 
     def _await_old_node(self) -> None:

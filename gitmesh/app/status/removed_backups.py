@@ -71,7 +71,7 @@ def restore_remarks(checkout: Checkout, node: str) -> dict[str, str]:
         return {}
     saved = saved_orphans(_fetch_removed(checkout).values(), mesh, record)
     return {
-        id_: f"; it has a final restore point: gitmesh restore {owner}"
+        id_: f"; it has a final restore point: gitmesh restore {owner} --at latest"
         for id_, owner in saved.items()
         if not may_be_replaced_by_restore(record.orphans[id_])
     }

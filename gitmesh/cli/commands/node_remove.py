@@ -54,6 +54,13 @@ _EXIT_WAITING = 75
     help="With --lost, give this service its latest database, although its files are older. Repeatable.",
 )
 @click.option(
+    "--rewind-database",
+    "rewind",
+    metavar="SERVICE",
+    multiple=True,
+    help="With --lost, return this service's surviving database to its files' restore point. Repeatable.",
+)
+@click.option(
     "--key",
     "keys",
     type=_KEY_FILE,
@@ -84,6 +91,7 @@ def remove_node(
     lost: bool,
     allow_fallback: bool | None,
     latest: tuple[str, ...],
+    rewind: tuple[str, ...],
     dry_run: bool,
     keys: tuple[Path, ...],
     cancel: bool,
@@ -148,8 +156,10 @@ def remove_node(
             raise UsageError("--dry-run and --cancel cannot be combined")
         if lost and cancel:
             raise UsageError("--lost and --cancel cannot be combined, because a revocation is permanent")
-        if (allow_fallback is not None or latest) and not lost:
-            raise UsageError("--allow-fallback, --no-fallback and --latest-database need --lost")
+        if (allow_fallback is not None or latest or rewind) and not lost:
+            raise UsageError(
+                "--allow-fallback, --no-fallback, --latest-database and --rewind-database need --lost"
+            )
         folder = open_settings(repo).folder.resolve()
         waits = RemovalWaits(folder, wait, command_progress().update)
         if lost:
@@ -159,7 +169,7 @@ def remove_node(
         removal = (
             LostNodeRemoval(
                 consent=consent,
-                choice=database_choice(latest, may_ask=not yes),
+                choice=database_choice(latest, rewind, may_ask=not yes),
                 allows_fallback=bool(allow_fallback),
                 **shared,
             )

@@ -89,6 +89,13 @@ def _serve_restic(context: click.Context, _: click.Parameter, wanted: bool) -> N
     help="Give this service its latest database, although its files are older. Repeatable.",
 )
 @click.option(
+    "--rewind-database",
+    "rewind",
+    metavar="SERVICE",
+    multiple=True,
+    help="Return this service's surviving database to the restore point of its files. Repeatable.",
+)
+@click.option(
     "--restic", is_flag=True, hidden=True, is_eager=True, expose_value=False, callback=_serve_restic
 )
 @operation_options(
@@ -109,6 +116,7 @@ def recover(
     s3_lookup: str | None,
     allow_fallback: bool | None,
     latest: tuple[str, ...],
+    rewind: tuple[str, ...],
     yes: bool,
     wait: int | None,
     form: str,
@@ -158,7 +166,7 @@ def recover(
         if is_clone := Path(url, "mesh.yaml").is_file():
             settings["folder"] = Path(url).resolve()
         url = str(settings["folder"]) if is_clone else read_storage_url(url)
-        choice = database_choice(latest, may_ask=not yes)
+        choice = database_choice(latest, rewind, may_ask=not yes)
         options = RecoverOptions(
             url=url, consent=consent, choice=choice, allows_fallback=bool(allow_fallback), **settings
         )

@@ -49,8 +49,8 @@ if TYPE_CHECKING:
 @click.option(
     "--at",
     metavar="TIME",
-    help="Return to the point with this ID, or to a date or time such as 2027-01-31, 18:04 or "
-    "'10 minutes ago'. A time is in UTC unless it has an offset.",
+    help="Return to the point with this ID, to `latest`, or to a date or time such as 2027-01-31, 18:04Z or "
+    "'10 minutes ago'. Default: ask.",
 )
 @click.option(
     "--from",
@@ -139,11 +139,14 @@ def restore(
 ) -> None:
     """Restore a service from a backup or a dump.
 
-    NAME is a module or assignment. Without FILE, returns its directories, databases and images to the newest
-    restore point. The request is committed and pushed, as a pull request if main is protected. The service
+    NAME is a module or assignment. Without FILE, returns its directories, databases and images to a restore
+    point. The request is committed and pushed, as a pull request if main is protected. The service
     keeps running until the point is loaded, and the replaced data is kept until you purge it.
 
-    With `backup.continuous`, `--at '2027-01-31 18:04:30'` returns PostgreSQL databases to the end of that
+    Without --at, lists the points and asks for one. With --yes or without a terminal, --at is required, and a
+    date or time needs `Z` or an offset unless this machine is on UTC.
+
+    With `backup.continuous`, `--at '2027-01-31 18:04:30Z'` returns PostgreSQL databases to the end of that
     second: they have every transaction committed by then. A time with a fraction selects the second before.
     The images return to the last ones that were healthy before it. If the service also has files, add
     `--only database`, which leaves them as they are. In all other cases, including --from and --extract,
@@ -181,13 +184,19 @@ def restore(
                     "--extract cannot be used with --database, --only, --place, --keep-images or --trust-dump"
                 )
             from gitmesh.app.backup.extract import ExtractRequest, open_extraction, send_extraction
+            from gitmesh.cli.output.times import ask_for_point
 
             request = ExtractRequest(
                 name, extract, at, is_listing=to is None and send != "content", skip=skip, folder=folder
             )
             if send:
                 sys.exit(0 if send_extraction(request, root, sys.stdout.buffer, sys.stderr.buffer) else 1)
-            _extract(request, lambda each: open_extraction(each, on, root, repo, credentials), to, form)
+            _extract(
+                request,
+                lambda each: open_extraction(each, on, root, repo, credentials, ask_for_point),
+                to,
+                form,
+            )
             return
         if to or send:
             raise UsageError("--to needs --extract PATH", f"gitmesh restore {name} --extract /")
@@ -295,6 +304,7 @@ def _restore_point(
     from gitmesh.app.backup.restore_point import request_restore
     from gitmesh.app.waiting.await_restore import await_restore
     from gitmesh.app.workspace.checkout import open_mesh
+    from gitmesh.cli.output.times import ask_for_point
     from gitmesh.core.model.codec import encode
     from gitmesh.text.safe import safe
 
@@ -311,7 +321,9 @@ def _restore_point(
 
     folder = open_mesh(repo).require_settings().folder
     on_waiting = None if wait == 0 or change_options().dry_run else command_progress().update
-    chosen, proposal = request_restore(folder, name, options, review, credentials, on_waiting=on_waiting)
+    chosen, proposal = request_restore(
+        folder, name, options, review, credentials, ask_point=ask_for_point, on_waiting=on_waiting
+    )
     id_, result, following = chosen.assignment, "requested", "gitmesh status --watch"
     show(proposal.describe() if proposal else "pushed; the restore continues if you stop waiting")
     for command in dict.fromkeys(each.upgrade for each in chosen.images if each.upgrade):
@@ -378,7 +390,7 @@ def _describe(chosen: PointRestore) -> Iterator[str]:
     if not (chosen.stays_stopped or chosen.is_reassigned or chosen.copy_of or chosen.absent):
         yield (
             "  keeps running until the swap, so its new writes end in the replaced data; to avoid that, "
-            f"first run `gitmesh stop {chosen.assignment} --sync`, and restore with --at"
+            f"first run `gitmesh stop {chosen.assignment} --sync`, and restore this point"
         )
     yield from (f"  {each}" for each in chosen.notes)
     for name, path in chosen.places.items():

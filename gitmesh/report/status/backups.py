@@ -173,7 +173,7 @@ def removed_table(removed: Collection[RemovedApplication], now: int, screen: Scr
     yield from screen.table(("REMOVED", "IDENTITY", "LAST BACKUP", "SIZE", "POINTS"), rows)
     if pending := [each.assignment for each in removed if each.awaits_final]:
         yield f"no final restore point yet: {join_with_and(pending)}"
-    yield "to bring one back: gitmesh restore NAME"
+    yield "to bring one back: gitmesh restore NAME --at latest"
     yield "to delete its backups: gitmesh purge --backups NAME"
 
 

@@ -10,5 +10,5 @@ pytestmark = [pytest.mark.real, pytest.mark.in_process_git]
 
 @pytest.mark.rule("I9")
 def test_every_part_is_switched(site):
-    assert site.run(f"restore {WIKI} --yes").exit_code == 0
+    assert site.run(f"restore {WIKI} --at latest --yes").exit_code == 0
     assert [site.note(WIKI, each).read_text() for each in ("data", "uploads")] == ["wiki saved"] * 2

@@ -28,11 +28,11 @@ def removed(site):
 def test_restore_waits_for_the_final_point_and_brings_back_the_last_writes(site):
     site.deploy(f"remove {NOTES}", pull=["delphi"])
     before = site.head()
-    assert site.run(f"restore {NOTES} --yes --wait=0").exit_code == 3 and site.head() == before
+    assert site.run(f"restore {NOTES} --at latest --yes --wait=0").exit_code == 3 and site.head() == before
 
     site.round("athens")
     site.note(NOTES).write_text("damaged after the removal")
-    assert site.json(f"restore {NOTES} --yes")["result"] == "running"
+    assert site.json(f"restore {NOTES} --at latest --yes")["result"] == "running"
     assert site.note(NOTES).read_text() == "notes live"
 
 

@@ -26,7 +26,9 @@ pytestmark = pytest.mark.in_process_git
 
 
 def request(site, name, **options):
-    request_restore(site.world.mesh, name, RestoreOptions(**options), lambda _: None)
+    request_restore(
+        site.world.mesh, name, RestoreOptions(**options), lambda _: None, ask_point=lambda *_: "latest"
+    )
     return site.main().assignments[name]
 
 
@@ -46,7 +48,13 @@ def test_consent_to_a_superuser_is_requested_anew_and_never_inherited(site):
 def test_a_declined_restore_or_one_from_another_branch_changes_nothing(site):
     before = site.head()
     with pytest.raises(KeyboardInterrupt):
-        request_restore(site.world.mesh, NOTES, RestoreOptions(), Mock(side_effect=KeyboardInterrupt))
+        request_restore(
+            site.world.mesh,
+            NOTES,
+            RestoreOptions(at="latest"),
+            Mock(side_effect=KeyboardInterrupt),
+            ask_point=Mock(),
+        )
     assert site.head() == before
     git(site.world.mesh, "switch", "-qc", "draft")
     with pytest.raises(CommandError):
@@ -58,7 +66,7 @@ def test_a_declined_restore_or_one_from_another_branch_changes_nothing(site):
 def test_a_restore_returns_to_the_points_images_and_covers_only_what_it_saved(site):
     def planned(checkout, **options):
         return restore_point._plan_restore(
-            checkout, status, NOTES, [point], RestoreOptions(**options), source=None
+            checkout, status, NOTES, [point], RestoreOptions(at=point.id, **options), source=None
         )[0]
 
     checkout, status, point = site.checkout(), site.status(), site.points(NOTES)[-1]

@@ -52,14 +52,14 @@ def test_no_part_is_switched_if_one_cannot_be_read(site, monkeypatch, failing):
 
     export = PointSource.export
     monkeypatch.setattr(PointSource, "export", export_or_fail)
-    assert site.run(f"restore {WIKI} --yes --wait=3").exit_code == 1
+    assert site.run(f"restore {WIKI} --at latest --yes --wait=3").exit_code == 1
     assert wiki_notes(site) == ["wiki live"] * 2
 
 
 def test_unreadable_point_fails_without_showing_the_credential(site, monkeypatch):
     failure = BackupError(f"the server rejected backup:{STORAGE_PASSWORD}")
     monkeypatch.setattr(Repository, "dump", Mock(side_effect=failure))
-    restored = site.run(f"restore {NOTES} --yes --wait=2")
+    restored = site.run(f"restore {NOTES} --at latest --yes --wait=2")
     extracted = site.run(f"restore {NOTES} --extract=data --root={site.world.root('athens')}")
     for result in (restored, extracted):
         assert result.exit_code == 1 and "the server rejected" in result.output
@@ -69,7 +69,7 @@ def test_unreadable_point_fails_without_showing_the_credential(site, monkeypatch
 
 def test_running_service_does_not_pass_as_restored_before_its_node_has_pulled(site):
     site.off = {"athens"}
-    assert site.run(f"restore {NOTES} --yes --wait=1").exit_code == 1
+    assert site.run(f"restore {NOTES} --at latest --yes --wait=1").exit_code == 1
 
 
 @pytest.mark.parametrize(
@@ -95,13 +95,13 @@ def test_cancelled_restore_is_no_success(site):
         site.deploy(pull=[])
 
     site.after_pull = revert
-    assert site.run(f"restore {NOTES} --yes").exit_code == 1
+    assert site.run(f"restore {NOTES} --at latest --yes").exit_code == 1
     assert site.note(NOTES).read_text() == "notes live"
 
 
 def test_restore_on_a_revoked_node_is_no_success(site):
     site.deploy("node revoke athens", pull=[])
-    error = site.json(f"restore {NOTES} --yes")["error"]
+    error = site.json(f"restore {NOTES} --at latest --yes")["error"]
     assert "--lost" in error["command"] and not site.waits
 
 
@@ -119,13 +119,13 @@ def test_refusals_change_nothing(site):
         f"{STAGE} --from={WIKI} --with-key=missing --yes": 2,
         f"{SHOP} --yes": 1,  # it has no points
     }.items():
-        assert site.run(f"restore {line} --wait=0").exit_code == code, line
+        assert site.run(f"restore {line} --at latest --wait=0").exit_code == code, line
     assert site.head() == before
 
 
 def test_repeated_request_is_one_restore_unless_it_differs(site):
     def request(options=""):
-        assert site.run(f"restore {WIKI} {options} --yes --wait=0").exit_code == 0
+        assert site.run(f"restore {WIKI} --at=latest {options} --yes --wait=0").exit_code == 0
         found = site.main().assignments[WIKI].restore
         return found.request, found.point, found.only
 
@@ -141,7 +141,7 @@ def test_copy_reads_the_source_and_stops_at_a_saved_login(site, monkeypatch, has
         monkeypatch.setattr(
             "gitmesh.host.backup.point_source.find_saved_logins", lambda *_: ["wiki.database"]
         )
-    copied = site.run(f"restore {STAGE} --from={WIKI} --yes --wait=3")
+    copied = site.run(f"restore {STAGE} --at latest --from={WIKI} --yes --wait=3")
     assert copied.exit_code == has_login, copied.output
     assert site.note(STAGE).read_text() == ("stage live" if has_login else "wiki saved")
     assert wiki_notes(site) == ["wiki live"] * 2
@@ -157,7 +157,7 @@ def test_removed_service_returns_with_new_values_for_what_a_revoked_node_knew(si
     site.deploy(f"remove {NOTES}")
     site.deploy("node revoke athens", pull=["delphi"])
     before = site.main().rotations
-    restored = site.run("restore notes@delphi --yes --wait=0")
+    restored = site.run("restore notes@delphi --at latest --yes --wait=0")
     assert restored.exit_code == 0, restored.output
     assert site.main().rotations.keys() - before.keys() == {"notes@delphi.token"}
     assert "notes@delphi.key" in restored.output

@@ -22,7 +22,7 @@ PLANNED = {
     "preview": "--prune",
     "release": "shop {folder}/source --arch=amd64",
     "remove": "notes",
-    "restore": "notes --keep-images",
+    "restore": "notes --at=latest --keep-images",
     "resume": "athens",
     "set": "notes env.A=b",
     "stop": "notes",

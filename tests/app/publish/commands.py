@@ -142,7 +142,7 @@ class Attempt:
 
     def restore(self):
         self.saves_a_point()
-        return self.gitmesh("restore notes --keep-images --yes --wait=0")
+        return self.gitmesh("restore notes --at latest --keep-images --yes --wait=0")
 
     def upgrade(self):
         root = first_root_digest(self.world.mesh)

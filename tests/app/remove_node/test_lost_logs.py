@@ -227,14 +227,28 @@ def test_log_that_the_vault_cannot_list_stops_the_removal(world, remove):
     assert "gitmesh node remove sparta --to delphi --lost --allow-fallback" in refused.stderr
 
 
-@pytest.mark.parametrize(
-    ("is_terminal", "yes", "accepted"), [(True, False, {GITEA}), (True, True, set()), (False, False, set())]
-)
-def test_only_a_terminal_gets_the_offer(main, monkeypatch, is_terminal, yes, accepted):
+def test_unattended_removal_does_not_rewind_a_surviving_database(world, remove):
+    commit = git(world.bare, "rev-parse", "main")
+    for options in ([], ["--rewind-database=gittea"], ["--rewind-database=gitea", "--latest-database=gitea"]):
+        refused = remove("athens", "--yes", *options)
+        assert refused.exit_code == 2 and "--rewind-database" in refused.stderr
+    assert git(world.bare, "rev-parse", "main") == commit
+
+
+@pytest.mark.parametrize(("is_terminal", "yes"), [(True, False), (True, True), (False, False)])
+def test_only_a_terminal_gets_the_offer(main, monkeypatch, is_terminal, yes):
+    def accepted(latest=(), rewind=()):
+        choice = offers.database_choice(latest, rewind, may_ask=not yes)
+        return choice.accepted_offers([*services(main, "athens").values()])
+
     monkeypatch.setattr(offers, "is_interactive", lambda: is_terminal)
-    monkeypatch.setattr("click.confirm", lambda *_, **__: True)
-    choice = offers.database_choice([], may_ask=not yes)
-    assert choice.accepted_offers([*services(main, "athens").values()]) == accepted
+    monkeypatch.setattr("click.confirm", lambda *_, default, **__: default is None)
+    assert not accepted(latest=["gitea"]) and not accepted(rewind=["gitea"])
+    if is_terminal and not yes:
+        assert accepted() == {GITEA}
+    else:
+        with pytest.raises(UsageError):
+            accepted()
 
 
 def test_recovery_saves_its_choice_and_its_snapshot(world, main, monkeypatch, tmp_path):

@@ -97,7 +97,8 @@ class LossSite:
         return self.world.root(node) / f"var/lib/mesh/{module}/data/note"
 
     def remove(self, *options):
-        return gitmesh(self.world, "node", "remove", self.lost, "--to=delphi", "--lost", "--yes", *options)
+        answers = ("--yes", "--rewind-database=notes")
+        return gitmesh(self.world, "node", "remove", self.lost, "--to=delphi", "--lost", *answers, *options)
 
     def plan(self):
         return validated_json("node-remove", self.remove("--dry-run", "--format=json"))["plan"]
@@ -213,7 +214,8 @@ def check_status_of_unfinished_removal(site):
         problems = problems_in(Overview.of(replace(collected, now=collected.now + later))).causes
         assert any(command in each for each in problems.values()) is is_alerted, problems
     assert hand_command(CREDENTIAL) in status["warning"]
-    restore = gitmesh(site.world, "restore", "notes", "--format=json")  # its database is on that node
+    # Its database is on that node.
+    restore = gitmesh(site.world, "restore", "notes", "--at=latest", "--format=json")
     assert restore.exit_code == 1 and json.loads(restore.stdout)["error"]["command"] == command
 
 
@@ -327,7 +329,7 @@ def test_stopped_service_stays_stopped(site):
     assert site.states()["idle@delphi"] == "stopped"
 
     site.on_wait = lambda: None
-    restored = gitmesh(world, "restore", "idle", "--yes", "--wait=5", "--format=json")
+    restored = gitmesh(world, "restore", "idle", "--at=latest", "--yes", "--wait=5", "--format=json")
     assert validated_json("shown", restored)["result"] == site.states()["idle@delphi"] == "stopped"
 
 
@@ -340,11 +342,11 @@ def test_removed_service_returns_on_the_successor(site):
     settle(world)
     assert open_mesh(world.mesh).record.orphans
     left = site.plan()["left_behind"]
-    assert any(each.endswith("gitmesh restore gone_athens") for each in left), left
+    assert any(each.endswith("gitmesh restore gone_athens --at latest") for each in left), left
 
     assert site.remove().exit_code == 0
     assert not open_mesh(world.mesh).fetched().record.orphans
-    restored = gitmesh(world, "restore", "gone_athens", "--yes", "--wait=5")
+    restored = gitmesh(world, "restore", "gone_athens", "--at=latest", "--yes", "--wait=5")
     assert restored.exit_code == 0, restored.output
     assert site.file("gone@delphi").read_text() == "last"
 
@@ -359,7 +361,7 @@ def test_removed_service_returns_without_the_login_of_its_lost_node(site):
     site.lost = "athens"
     assert site.remove().exit_code == 0
 
-    restored = gitmesh(world, "restore", "notes", "--yes", "--wait=10")
+    restored = gitmesh(world, "restore", "notes", "--at=latest", "--yes", "--wait=10")
     assert restored.exit_code == 0, restored.output
     assert "notes@delphi.key" in restored.output  # it cannot rotate
     for _ in range(4):
@@ -373,10 +375,12 @@ def test_status_and_restore_lead_to_the_points_after_a_manual_move(site):
     world = site.world
     run_wikis_on_athens(site, "wiki")
     command = "gitmesh node remove athens --to NODE --lost"
-    assert command not in gitmesh(world, "restore", "wiki").output
+    assert command not in gitmesh(world, "restore", "wiki", "--at=latest").output
     world.pass_time(SILENT_AFTER_SECONDS + 1)
     site.wait()
-    assert command in gitmesh(world, "restore", "wiki").output  # before it asks for confirmation
+    assert (
+        command in gitmesh(world, "restore", "wiki", "--at=latest").output
+    )  # before it asks for confirmation
 
     assert gitmesh(world, "node", "revoke", "athens").exit_code == 0
     moved = gitmesh(world, "move", "wiki", "delphi").output
@@ -384,7 +388,7 @@ def test_status_and_restore_lead_to_the_points_after_a_manual_move(site):
     deploy(world)
     causes = []
     site.on_wait = lambda: causes.extend(site.status()["causes"])
-    requested = gitmesh(world, "restore", "wiki", "--yes", "--wait=1")
+    requested = gitmesh(world, "restore", "wiki", "--at=latest", "--yes", "--wait=1")
     assert requested.exit_code == 0, requested.output
     assert site.file("wiki@delphi").read_text() == "saved"
 
@@ -403,4 +407,4 @@ def test_restore_without_points_fails_at_once_if_the_node_has_reported(site):
         assert gitmesh(world, *command).exit_code == 0
     deploy(world)
     site.wait()
-    assert gitmesh(world, "restore", "wiki", "--yes").exit_code == 1 and site.waits == 1
+    assert gitmesh(world, "restore", "wiki", "--at=latest", "--yes").exit_code == 1 and site.waits == 1

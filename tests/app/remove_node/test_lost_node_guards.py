@@ -185,9 +185,9 @@ def test_interruption_and_status_name_the_next_commands(world, monkeypatch):
 @pytest.mark.parametrize(
     ("subject", "moving", "expected"),
     [
-        ("app@a", {}, ["gitmesh restore app@a"]),
+        ("app@a", {}, ["gitmesh restore app@a --at latest"]),
         ("app@a", {"data": {"node": "b", "location": "/data"}}, None),
-        ("sql@a", {}, ["gitmesh assign sql@a --fresh data --sync", "gitmesh restore app@a"]),
+        ("sql@a", {}, ["gitmesh assign sql@a --fresh data --sync", "gitmesh restore app@a --at latest"]),
         ("new@a", {}, None),
         ("next@a", {}, None),  # its only database is intact on the server that it is leaving
     ],

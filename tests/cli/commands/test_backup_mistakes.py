@@ -24,7 +24,7 @@ def test_last_application_of_a_node_is_restored_after_its_removal(notes: World) 
     note(notes).write_text("second")
     notes.edit("mesh.yaml", ["allow", "drop"], ["athens"])
     change(notes, "remove", "notes")
-    result = gitmesh(notes, "restore", "notes", "-y", "--wait=0")
+    result = gitmesh(notes, "restore", "notes", "--at=latest", "-y", "--wait=0")
     assert result.exit_code == 0 and not git(notes.mesh, "status", "-s"), result.output
     notes.deploy()
     for node in ("delphi", "athens", "athens"):
@@ -46,7 +46,7 @@ def test_mistakes_lead_to_the_right_option(
     }
     assert not [line for line, hint in hints.items() if hint not in gitmesh(notes, *line.split()).output]
 
-    refused = gitmesh(notes, "restore", "notes", "--only=data/note")
+    refused = gitmesh(notes, "restore", "notes", "--at=latest", "--only=data/note")
     monkeypatch.chdir(tmp_path)
     gitmesh(notes, *shlex.split(refused.stderr.partition("try: gitmesh")[2]), on_node)
     assert refused.exit_code == 2 and (tmp_path / "rescued/note").read_text() == "first"

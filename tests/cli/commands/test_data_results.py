@@ -77,7 +77,7 @@ def requested(monkeypatch, proposal=None, is_deployed=True, **fields):
 )
 def test_a_restore_is_reported_as_done_only_after_its_wait(gitmesh, monkeypatch, state, result):
     requested(monkeypatch, **state)
-    done = gitmesh("restore shop --yes --format=json")
+    done = gitmesh("restore shop --at latest --yes --format=json")
     assert json.loads(done.stdout)["result"] == result and (result != "failed" or done.exit_code == 1)
 
 

@@ -165,7 +165,7 @@ def test_last_writes_return_after_both_nodes_are_replaced(site, server):
     assert not (world.root("athens") / f"var/lib/gitmesh/files/{APP}/notes.json").exists()
     assert gitmesh(world, "status").exit_code == 1 and unsaved(world) == {"data", "database"}
     assert len(list(unsaved_on_node(open_mesh(world.mesh), "athens", moving=()))) == 1
-    assert gitmesh(world, "restore", "notes", "-y", "--wait=0").exit_code == 3
+    assert gitmesh(world, "restore", "notes", "--at=latest", "-y", "--wait=0").exit_code == 3
     assert f"postgres@sparta.{IDENTITY}" in backup(world, "list")["uncovered"]
     for address in ("10.9.0.1", "10.9.0.2"):  # later deployments must not displace the passwords
         world.edit("nodes/athens.yaml", ["address"], address)
@@ -204,7 +204,7 @@ def test_last_writes_return_after_both_nodes_are_replaced(site, server):
     deploy(world)
     site.pull("delphi")
 
-    site.run("restore", "notes", "-y", "--wait=0")
+    site.run("restore", "notes", "--at=latest", "-y", "--wait=0")
     assert open_mesh(world.mesh).mesh.assignments["notes@delphi"].pins == {"database": "postgres@delphi"}
     site.finish_restore("delphi")
     assert (world.root("delphi") / DATA / "note").read_text() == "last"
@@ -227,7 +227,7 @@ def test_stopped_application_returns_with_its_mariadb_view(site):
 
     note(world).write_text("damaged")
     site.sql("DROP TABLE notes")
-    site.run("restore", "notes", "-y", "--wait=0")
+    site.run("restore", "notes", "--at=latest", "-y", "--wait=0")
     site.finish_restore("delphi", "athens", "sparta")
     assert (note(world).read_text(), site.sql("SELECT text FROM shown")) == ("repaired", ["fixed"])
     world.deploy()
@@ -250,7 +250,7 @@ def test_server_is_removed_only_after_the_point_and_returns_first(site):
     assert [each["reason"] for each in points] == ["schedule", "removal"]
     world.deploy()
     git(world.mesh, "fetch", "-q")
-    refused = gitmesh(world, "restore", "notes", "-y", "--wait=0", "--format=json")
+    refused = gitmesh(world, "restore", "notes", "--at=latest", "-y", "--wait=0", "--format=json")
     assert json.loads(refused.stdout)["error"]["command"] == "gitmesh resume postgres@sparta --sync"
     site.run("remove", "postgres")
     deploy(world)
@@ -258,10 +258,10 @@ def test_server_is_removed_only_after_the_point_and_returns_first(site):
     (point,) = backup(world, "list", "postgres")["removed"]["postgres_sparta"]["points"]
     assert point["reason"] == "removal"
 
-    refused = gitmesh(world, "restore", "notes", "-y", "--wait=0", "--format=json")
+    refused = gitmesh(world, "restore", "notes", "--at=latest", "-y", "--wait=0", "--format=json")
     command = json.loads(refused.stdout)["error"]["command"]
-    assert command == "gitmesh restore postgres_sparta"
-    for arguments in (command.split()[1:], ["restore", "notes"]):
+    assert command == "gitmesh restore postgres_sparta --at latest"
+    for arguments in (command.split()[1:], ["restore", "notes", "--at=latest"]):
         site.run(*arguments, "-y", "--wait=0")
         site.finish_restore("delphi", "sparta", "athens")
         world.deploy()

@@ -26,7 +26,7 @@ TIDY = "assignments/sparta/tidy.yaml"
         "node remove athens --to sparta --lost --yes",
         "add mariadb --node athens --yes",
         "backup enable rest:http://storage.invalid/mesh",
-        "restore gitea --yes",
+        "restore gitea --at latest --yes",
     ],
 )
 def test_command_is_refused_before_its_first_effect(command: str, tmp_path: Path) -> None:

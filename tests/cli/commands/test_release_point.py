@@ -16,7 +16,7 @@ JOB = "jobs:\n  migrate: {at: release, like: notes, command: [migrate]}\n"
 
 def test_restoring_the_point_does_not_repeat_the_release(notes: World) -> None:  # noqa: F811 - a fixture
     def restore(*options: str) -> int:
-        return gitmesh(notes, "restore", "notes", "-y", "--wait=0", *options).exit_code
+        return gitmesh(notes, "restore", "notes", "--at=latest", "-y", "--wait=0", *options).exit_code
 
     notes.write("modules/notes/module.yaml", MODULE + JOB)
     notes.edit("mesh.yaml", ["backup", "before-release"], ["notes"])

@@ -72,11 +72,16 @@ def test_removed_application_is_listed_extracted_and_restored(
     assert listed["assignment"] == APP and point["id"] in gitmesh(removed, "backup", "list", "notes").stdout
     assert APP in gitmesh(removed, "backup", "list").stdout
     assert not any("mesh-backup" in each for each in declared(removed, "athens").secrets)
-    extract = ("--extract=data/note", f"--to={tmp_path / 'out'}", f"--root={removed.root('delphi')}")
+    extract = (
+        "--at=latest",
+        "--extract=data/note",
+        f"--to={tmp_path / 'out'}",
+        f"--root={removed.root('delphi')}",
+    )
     gitmesh(removed, "restore", "notes", *extract)
     assert [each.read_text() for each in tmp_path.glob("out/**/note")] == ["second"]
     for name in (f"notes@{node}", IDENTITY):  # as after Ctrl-C
-        result = gitmesh(removed, "restore", name, "-y", "--wait=0")
+        result = gitmesh(removed, "restore", name, "--at=latest", "-y", "--wait=0")
         assert result.exit_code == 0, result.output
     assert open_mesh(removed.mesh).mesh.assignments[f"notes@{node}"].restore.request == 1
     removed.deploy()
@@ -99,7 +104,7 @@ def test_removed_instance_is_restored_beside_its_module(notes: World) -> None:  
     notes.pull("athens", notes.pass_time(86400))
     entry.write_text("last")
     change(notes, "remove", "diary")
-    result = gitmesh(notes, "restore", "diary", "-y", "--wait=0")
+    result = gitmesh(notes, "restore", "diary", "--at=latest", "-y", "--wait=0")
     assert result.exit_code == 0, result.output
     notes.deploy()
     for node in ("delphi", "athens", "athens", "athens"):
@@ -141,7 +146,7 @@ def test_new_identity_inherits_no_secret_of_the_backups(removed: World) -> None:
     removed.pull("delphi")
     assert secret(removed, f"{APP}.mesh-backup-1") != old
     assert backup(removed, "list", IDENTITY)["removed"][IDENTITY]["points"]
-    assert gitmesh(removed, "restore", IDENTITY, "-y").exit_code == 1
+    assert gitmesh(removed, "restore", IDENTITY, "--at=latest", "-y").exit_code == 1
     assert not git(removed.mesh, "status", "-s")
 
 
@@ -198,10 +203,10 @@ def test_only_backups_of_a_deployed_removal_can_be_purged(world: World) -> None:
 def test_restore_names_the_purge_request_that_blocks_it(removed: World) -> None:
     (orphan,) = open_mesh(removed.mesh).record.orphans
     change(removed, "purge", orphan)
-    refused = gitmesh(removed, "restore", "notes", "-y", "--wait=0")
+    refused = gitmesh(removed, "restore", "notes", "--at=latest", "-y", "--wait=0")
     assert refused.exit_code == 3 and f"gitmesh purge {orphan} --done" in refused.output
     change(removed, "purge", orphan, "--done")
-    assert gitmesh(removed, "restore", "notes", "-y", "--wait=0").exit_code == 0
+    assert gitmesh(removed, "restore", "notes", "--at=latest", "-y", "--wait=0").exit_code == 0
 
 
 @pytest.mark.real

@@ -69,7 +69,9 @@ def test_partial_restore_replaces_one_that_does_not_fit(
 
     with small_disk(notes.root("athens") / "mnt/disk"):
         for request in (1, 2):
-            refused = gitmesh(notes, "restore", "notes", "-y", "--wait=1", "--place=data=/mnt/disk/notes")
+            refused = gitmesh(
+                notes, "restore", "notes", "--at=latest", "-y", "--wait=1", "--place=data=/mnt/disk/notes"
+            )
             assert refused.exit_code == 1 and "--only" in refused.stderr, refused.output
             assert open_mesh(notes.mesh).mesh.assignments[APP].restore.request == request
         assert restore(notes, "--only=config")["skipped"] == ["data"]
@@ -87,10 +89,15 @@ def test_nothing_is_requested_without_consent_or_for_unknown_parts(
     points = (consistent, replace(consistent, time=2, id="bbbb2222", fallback=True))
     monkeypatch.setattr(reassign, "backups_of", lambda _: BackupReport({APP: BackupStatus(points=points)}))
 
-    refused = gitmesh(notes, "restore", "notes", "--yes", "--wait=0")
+    refused = gitmesh(notes, "restore", "notes", "--at=latest", "--yes", "--wait=0")
     assert refused.exit_code == 2 and f"--at {consistent.id}" in refused.output
     for option in ("--only=cache", "--only=", "--place=/mnt", "--place=data=mnt", "--place=key=/mnt"):
-        assert gitmesh(notes, "restore", "notes", "-y", "--wait=0", "--allow-fallback", option).exit_code == 2
+        assert (
+            gitmesh(
+                notes, "restore", "notes", "--at=latest", "-y", "--wait=0", "--allow-fallback", option
+            ).exit_code
+            == 2
+        )
     assert git(notes.mesh, "rev-parse", "HEAD") == head and not git(notes.mesh, "status", "-s")
     assert restore(notes, "--allow-fallback")["point"] == "bbbb2222"
 

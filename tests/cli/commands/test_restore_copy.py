@@ -47,7 +47,9 @@ MODULE = (
 
 
 def restore(world, *options):
-    result = gitmesh(world, "restore", "notes-staging", "-y", "--wait=0", "--format=json", *options)
+    result = gitmesh(
+        world, "restore", "notes-staging", "--at=latest", "-y", "--wait=0", "--format=json", *options
+    )
     assert result.exit_code == 0, result.output
     return validated_json("shown", result)
 
@@ -146,8 +148,13 @@ def test_key_arrives_with_the_data_and_a_revert_takes_it_away(notes, monkeypatch
     world.write("assignments/sparta/notes-staging.yaml", STAGING)
     settle(world)
     own, production = secret(world, f"{staging}.key"), secret(world, f"{APP}.key")
-    assert gitmesh(world, "restore", "notes", "--from=notes-staging", "-y").exit_code == 3
-    assert gitmesh(world, "restore", "notes-staging", "--from=notes", "--with-key=data", "-y").exit_code == 2
+    assert gitmesh(world, "restore", "notes", "--at=latest", "--from=notes-staging", "-y").exit_code == 3
+    assert (
+        gitmesh(
+            world, "restore", "notes-staging", "--at=latest", "--from=notes", "--with-key=data", "-y"
+        ).exit_code
+        == 2
+    )
 
     restore(world, "--from=notes", "--with-key=key")
     commit = git(world.mesh, "rev-parse", "HEAD")

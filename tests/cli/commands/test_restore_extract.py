@@ -54,7 +54,7 @@ def saved(notes: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Worl
 
 
 def extract(world: World, path: str, *options: str, code: int = 0) -> Any:
-    result = gitmesh(world, "restore", "notes", f"--extract={path}", "--format=json", *options)
+    result = gitmesh(world, "restore", "notes", "--at=latest", f"--extract={path}", "--format=json", *options)
     assert result.exit_code == code, result.output
     return json.loads(result.stdout)
 
@@ -101,6 +101,13 @@ def test_a_file_is_extracted_after_its_application_is_purged(saved: World, tmp_p
     assert on_vault.exit_code == 0 and on_vault.stdout.splitlines()[1].split() == ["folder", "data"]
 
 
+def test_nothing_is_extracted_from_a_guessed_point(saved: World, tmp_path: Path) -> None:
+    command = ("restore", "notes", "--extract=data/note", f"--to={tmp_path}/out")
+    assert gitmesh(saved, *command).exit_code == 2 and not (tmp_path / "out/note").exists()
+    assert gitmesh(saved, *command, "--at=latest").exit_code == 0
+    assert (tmp_path / "out/note").read_text() == "first"
+
+
 @pytest.mark.parametrize("options", ["--to=out", "--extract=data --only=data", "--extract=data dump.sql"])
 def test_conflicting_options_restore_nothing(world: World, options: str) -> None:
     assert gitmesh(world, "restore", "gitea", "--yes", *options.split()).exit_code == 2
@@ -110,7 +117,7 @@ def test_replaced_directory_is_read_with_the_listed_command(
     saved: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (saved.root("athens") / DATA / "outside").symlink_to(saved.mesh)
-    assert gitmesh(saved, "restore", "notes", "-y", "--wait=0").exit_code == 0
+    assert gitmesh(saved, "restore", "notes", "--at=latest", "-y", "--wait=0").exit_code == 0
     saved.deploy()
     assert gitmesh(saved, "restore", "notes:replaced", "--extract=/").exit_code == 1
     for _ in range(2):

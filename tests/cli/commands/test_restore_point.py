@@ -6,9 +6,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 
 from gitmesh import __version__
-from gitmesh.app.backup.point_cautions import default_point_notes
+from gitmesh.app.backup.point_cautions import latest_point_notes
 from gitmesh.app.backup.select_point import named_second, select_point
 from gitmesh.app.edits.save_edits import save_edit
 from gitmesh.app.errors import UsageError
@@ -16,6 +17,8 @@ from gitmesh.app.keys.hand import hand_secret
 from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.waiting.await_restore import is_running
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.cli.main import cli
+from gitmesh.cli.output import prompts
 from gitmesh.core.model.backup import DAY, Point
 from gitmesh.core.model.condition import Reason
 from gitmesh.host.node.data_lock import is_fenced
@@ -43,7 +46,8 @@ def note(world: World) -> Path:
 
 def restore(world: World, *options: str) -> Any:
     return validated_json(
-        "shown", gitmesh(world, "restore", "notes", "-y", "--wait=0", "--format=json", *options)
+        "shown",
+        gitmesh(world, "restore", "notes", "--at=latest", "-y", "--wait=0", "--format=json", *options),
     )
 
 
@@ -55,7 +59,7 @@ def pull(world: World) -> set[Reason]:
 @pytest.mark.parametrize(
     ("at", "index"),
     [
-        (None, 2),
+        ("latest", 2),
         ("00007230", 0),
         ("0000729", 1),
         ("0008", 2),
@@ -64,17 +68,17 @@ def pull(world: World) -> set[Reason]:
         ("1970-01-02T03:01:29+01:00", 0),
     ],
 )
-def test_point_is_selected_by_id_or_time(at: str | None, index: int) -> None:
+def test_point_is_selected_by_id_or_time(at: str, index: int) -> None:
     assert select_point(APP, POINTS, at) == POINTS[index]
 
 
 @pytest.mark.parametrize("reason", ["manual", "stop"])
-def test_point_after_possible_damage_is_the_default_only_with_a_warning(reason: str) -> None:
+def test_latest_point_after_possible_damage_has_a_warning(reason: str) -> None:
     undo = Point(generation=1, time=3 * DAY, id="undo", reason=reason)
     stop = Point(generation=1, time=3 * DAY - 1, id="stop", reason="stop")
-    (warning,) = default_point_notes([*POINTS, stop, undo], undo)
+    (warning,) = latest_point_notes([*POINTS, stop, undo], undo)
     assert f"--at {POINTS[-1].id}" in warning
-    assert not default_point_notes(POINTS, POINTS[-1]) and not default_point_notes([undo], undo)
+    assert not latest_point_notes(POINTS, POINTS[-1]) and not latest_point_notes([undo], undo)
 
 
 @pytest.mark.parametrize(
@@ -120,6 +124,33 @@ def test_a_service_that_was_merged_since_the_last_pull_is_found(world: World) ->
 
 
 @pytest.mark.real
+@pytest.mark.integration
+def test_restore_after_a_stop_does_not_guess_the_damaged_point(
+    saved: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def run(*options: str, answers: str = "") -> Any:
+        arguments = ["restore", "notes", "--wait=0", f"--repo={saved.mesh}", *options]
+        return CliRunner().invoke(cli, arguments, input=answers)
+
+    assert gitmesh(saved, "stop", "notes", "--yes").exit_code == 0
+    deploy(saved)
+    pull(saved)
+    good, damaged = (each["id"] for each in backup(saved, "list")["sets"][APP]["points"])
+    head = git(saved.bare, "rev-parse", "main")
+    refusals = [run("--yes"), run("--dry-run"), run(answers=f"{good}\ny\n")]
+    monkeypatch.setattr(prompts, "is_interactive", lambda: True)
+    for refused in (*refusals, run("--yes"), run("--format=json")):
+        assert refused.exit_code == 2 and good in refused.output and damaged in refused.output
+    assert run(answers="\n\n").exit_code and git(saved.bare, "rev-parse", "main") == head
+
+    asked = run(answers=f"{good}\ny\n")
+    assert asked.exit_code == 0 and damaged in asked.stderr, asked.output
+    saved.deploy()
+    pull(saved)
+    assert note(saved).read_text() == "first"
+
+
+@pytest.mark.real
 def test_point_from_before_an_upgrade_is_restored_once_it_is_readable(saved: World, tmp_path: Path) -> None:
     first = backup(saved, "list")["sets"][APP]["points"][0]["id"]
     saved.write("modules/notes/module.yaml", MODULE.replace("1.0@sha256:a", "2.0@sha256:b"))
@@ -127,7 +158,9 @@ def test_point_from_before_an_upgrade_is_restored_once_it_is_readable(saved: Wor
     unit = saved.root("athens") / f"var/lib/gitmesh/files/{APP}/notes.json"
     assert not pull(saved) and "notes:2.0" in unit.read_text()
     assert f"gitmesh backup list {APP}" in gitmesh(saved, "restore", "notes", "--at=yesterday").output
-    assert gitmesh(saved, "restore", "notes").exit_code == 2 and not git(saved.mesh, "status", "-s")
+    assert gitmesh(saved, "restore", "notes", "--at=latest").exit_code == 2 and not git(
+        saved.mesh, "status", "-s"
+    )
     requested = restore(saved, f"--at={first}")
     (image,) = requested["images"]
     assert requested["point"] == first and ":1.0@" in image["restored"] and ":2.0@" in image["current"]

@@ -172,7 +172,7 @@ def test_default_wait_lasts_while_there_is_progress(saved: World, monkeypatch: p
     monkeypatch.setattr(PointSource, "extent", download)
     monkeypatch.setattr(await_restore, "await_deployment", wait_briefly)
     for options in (["--wait=5"], []):
-        assert gitmesh(saved, "restore", "notes", "-y", *options).exit_code == 1
+        assert gitmesh(saved, "restore", "notes", "--at=latest", "-y", *options).exit_code == 1
     assert waits == [5, 120, 120, 120]
 
 

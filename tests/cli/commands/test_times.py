@@ -1,5 +1,6 @@
 """Typed times have one grammar, and a restore never guesses what an ambiguous one means."""
 
+import re
 import time
 from datetime import UTC, datetime
 from unittest.mock import Mock
@@ -93,8 +94,10 @@ def test_a_points_own_timestamp_selects_it():
     [
         (["--at=15:19"], "l\n", "2027-01-04T20:19+00:00"),
         (["--at=15:19"], "\nu\n", "2027-01-04T15:19+00:00"),
-        (["--at=15:19", "--yes"], "l\n", "2027-01-04T15:19+00:00"),
-        (["--at=15:19", "--format=json"], "l\n", "2027-01-04T15:19+00:00"),
+        (["--at=15:19-05:00", "--yes"], "", "2027-01-04T20:19+00:00"),
+        (["--at=2027-01-04Z", "--yes"], "", "2027-01-04Z"),
+        (["--at=1 min ago", "--yes"], "", "2027-01-04T23:29:10+00:00"),
+        (["--at=latest", "--yes"], "", "latest"),
         (["--at=15:19Z"], "l\n", "2027-01-04T15:19+00:00"),
         (["--at=1 min ago"], "", "2027-01-04T23:29:10+00:00"),
         (["--at=2027-01-04"], "", "2027-01-04"),
@@ -109,6 +112,22 @@ def test_a_terminal_in_another_zone_asks(example_mesh, monkeypatch, new_york, op
         arguments = ["restore", "shop", f"--repo={example_mesh}", "--wait=0", *options, *more]
         CliRunner().invoke(cli, arguments, input=answer)
     assert request.call_args.args[2].at == read.call_args.args[0].at == expected
+
+
+@pytest.mark.parametrize("at", ["15:19", "2027-01-04 15:19:06", "2027-01-04"])
+@pytest.mark.parametrize(
+    ("is_terminal", "option"), [(True, "--yes"), (True, "--format=json"), (False, "--dry-run")]
+)
+def test_a_script_in_another_zone_must_name_one(example_mesh, monkeypatch, new_york, at, is_terminal, option):
+    monkeypatch.setattr(prompts, "is_interactive", lambda: is_terminal)
+    request = requested(monkeypatch)
+    arguments = ["restore", "shop", f"--repo={example_mesh}", "--wait=0", option]
+    refused = CliRunner().invoke(cli, [*arguments, f"--at={at}"], input="l\n")
+    assert refused.exit_code == 2 and not request.called
+    suggested = re.findall(r"--at (2027[^\s;\"]+)", refused.output)
+    assert suggested
+    for each in suggested:
+        assert CliRunner().invoke(cli, [*arguments, f"--at={each}"]).exit_code == 0
 
 
 def test_the_plan_has_the_age_the_local_time_and_the_way_to_stop_writes(example_mesh, monkeypatch, new_york):

@@ -35,7 +35,7 @@ def test_no_point_is_taken_without_the_current_data(site, problem):
     packs, data = site.packs(NOTES), site.note(NOTES).parent
     if problem == "restoring":
         site.damage_backups(NOTES)
-        assert site.run(f"restore {NOTES} --yes --wait=0").exit_code == 0
+        assert site.run(f"restore {NOTES} --at latest --yes --wait=0").exit_code == 0
         site.round("athens")
     else:
         shutil.rmtree(data)

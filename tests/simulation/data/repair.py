@@ -172,6 +172,8 @@ def follow(scene: DataScene, commands: Iterable[str]) -> None:
             continue
         done.append(command)
         for words in split_advice(command):
+            if words[1:3] == ["node", "remove"] and "--lost" in words:  # answers the terminal's question
+                words = [*words, *(f"--rewind-database={each}" for each in SERVICES)]
             _read_plan(scene, words[1:])
             with _reading_later_plans(scene):
                 outcome = run_command(scene, words[1:])
@@ -207,7 +209,7 @@ def _after_failed_replays(scene: DataScene, causes: list[dict]) -> Iterator[str]
         if found := _USE_A_POINT.search(cause["text"]):
             kind = "before-handover" if "had no database" in cause["text"] else "replay-fails"
             scene.ledger.judge(DataCheck.RESTORE, "a restore was accepted", [Falsehood(kind, cause["text"])])
-            yield f"gitmesh restore {found[1]} --only database"
+            yield f"gitmesh restore {found[1]} --only database --at latest"
 
 
 def _is_problem(cause: dict) -> bool:

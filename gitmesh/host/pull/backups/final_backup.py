@@ -122,7 +122,8 @@ class FinalBackup(BackupJob):
         found = {}
         for name, dump in chosen.databases.items():
             if name not in self.declared.databases:
-                problem = f"the server of `{name}` was removed too; run: gitmesh restore {dump.provider}"
+                restore = f"gitmesh restore {dump.provider} --at latest"
+                problem = f"the server of `{name}` was removed too; run: {restore}"
                 raise BackupError(f"{problem}; or {self._abandon_hint}")
             found[name] = self.declared.databases[name], self._earlier_secret(earlier, dump.password)
         return found
