@@ -86,6 +86,7 @@ def open_extraction(
     root: Path,
     repo: Path | None,
     credentials: Path | None,
+    *,
     ask_point: PointQuestion,
 ) -> AbstractContextManager[tuple[Extraction, Contents]]:
     """Start reading on the application's node, or the vault's if it was removed. Raises `CommandError`."""

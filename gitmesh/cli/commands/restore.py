@@ -193,7 +193,7 @@ def restore(
                 sys.exit(0 if send_extraction(request, root, sys.stdout.buffer, sys.stderr.buffer) else 1)
             _extract(
                 request,
-                lambda each: open_extraction(each, on, root, repo, credentials, ask_for_point),
+                lambda each: open_extraction(each, on, root, repo, credentials, ask_point=ask_for_point),
                 to,
                 form,
             )
