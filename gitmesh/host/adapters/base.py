@@ -173,8 +173,8 @@ class Consumer(Struct, frozen=True):
     """A removed consumer's input files, such as `serves/space`, whose values this node has not stored."""
     taken: tuple[str, ...] = ()
     """A removed consumer's input files that now name a current consumer's resource."""
-    unreadable: Mapping[str, str] = {}
-    """Those of both that a successful purge cannot have read, each with the error for one that has."""
+    purge_obstacle: str = ""
+    """Why no purge may run: the program mentions a name that is unknown or taken."""
 
     def connection_limit(self, current: int) -> int:
         """Return a login's new limit. A `current` manual one lasts until the declared one changes."""

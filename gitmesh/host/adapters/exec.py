@@ -8,7 +8,6 @@ environment variable or a disk (C10).
 from __future__ import annotations
 
 import json
-import os
 import stat
 import subprocess
 import time
@@ -139,17 +138,17 @@ class Exec:
         self._call_program(backend, "remove", _consumer_inputs(backend, consumer, None))
 
     def purge(self, backend: Backend, consumer: Consumer) -> None:
-        """Remove the consumer, then run the program's `purge` verb."""
+        """Remove the consumer, then run the program's `purge` verb, unless that may lack a name."""
         self.remove(backend, consumer)
-        self._call_program(backend, "purge", _consumer_inputs(backend, consumer, None), consumer.unreadable)
+        if consumer.purge_obstacle:
+            raise RejectedError(consumer.purge_obstacle)
+        self._call_program(backend, "purge", _consumer_inputs(backend, consumer, None))
 
     def apply(self, backend: Backend, value: Secret) -> None:
         """Run the program's `apply` verb to change the administrator's secret to `value`."""
         self._call_program(backend, "apply", _admin_inputs(backend, value, backend.admin or Secret("")))
 
-    def _call_program(
-        self, backend: Backend, verb: str, inputs: _Inputs, unreadable: Mapping[str, str] | None = None
-    ) -> Answers:
+    def _call_program(self, backend: Backend, verb: str, inputs: _Inputs) -> Answers:
         """Run the module's provisioner program with `verb` in its container, and return its answers."""
         container, command = backend.options.get("in"), backend.options.get("command")
         if backend.enter is None:
@@ -158,7 +157,7 @@ class Exec:
             raise RejectedError("the adapter exec needs `in:` (a container) and `command:`")
         try:
             with backend.enter(container) as inside:
-                call = _Call(inside, backend.reads_as, self._limit, self._once, unreadable or {})
+                call = _Call(inside, backend.reads_as, self._limit, self._once)
                 return call.run([*map(str, command), verb], inputs)
         except NotRunningError as error:
             raise BackendDownError(str(error)) from None
@@ -173,8 +172,6 @@ class _Call(Struct, frozen=True):
     owner: tuple[int, int]
     limit: float
     once: bool
-    unreadable: Mapping[str, str]
-    """The inputs whose reading fails the call, and the errors. Their access times show it."""
 
     def run(self, command: list[str], inputs: _Inputs) -> Answers:
         """Write `inputs` to files, run `command` on them and return its answers.
@@ -202,13 +199,7 @@ class _Call(Struct, frozen=True):
                 content = value.reveal() if isinstance(value, Secret) else value.encode()
                 root.write(f"{folder}/{name}", content, 0o600, self.owner)
             secrets = tuple(each for each in inputs.values() if isinstance(each, Secret))
-            for name in self.unreadable:
-                with root.reader(f"{folder}/{name}") as file:
-                    os.utime(file.fileno(), (0, time.time()))
             self._run_process([*command, folder], secrets, limit)
-            for name, error in self.unreadable.items():
-                if (found := root.stat(f"{folder}/{name}")) is None or found.st_atime:
-                    raise RejectedError(error)
             if self.once:
                 root.write(done, b"")
             return _read_answers(root, folder)

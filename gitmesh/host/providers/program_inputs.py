@@ -79,12 +79,12 @@ def with_stored_inputs(
         serves=plain_fields(stored.serves),
         unknown=tuple(name for name in inputs if name not in known and _is_file(name)),
         taken=tuple(taken),
-        unreadable=errors,
+        purge_obstacle=next(iter(errors.values()), ""),
     ), doubtful
 
 
 def _describe_unusable(name: str, *, is_taken: bool) -> str:
-    return f"the provisioner program reads {name}, " + (
+    return f"nothing was deleted, because the provisioner program reads {name}, " + (
         "which a current consumer now has; its data stays if you withdraw the request with "
         "`gitmesh purge ID --done`"
         if is_taken

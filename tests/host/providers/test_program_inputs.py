@@ -146,14 +146,13 @@ def test_program_that_reads_only_the_identity_purges_an_unknown_consumer(tmp_pat
     assert desk.spaces() == {"app_notes_athens"}
 
 
-@pytest.mark.system
-def test_program_that_reads_the_name_only_to_provision_purges_an_unknown_consumer(tmp_path):
-    """Releases before 0.7.0 passed no name to a purge, so a correct program had to work like this."""
-    desk = Desk(tmp_path, f'{BY_IDENTITY}; [ "$verb" != ensure ] || name=$(cat "$input/serves/space")')
+def test_purge_that_fails_for_an_unknown_name_has_deleted_nothing(tmp_path):
+    """This program reads the name, but deletes by identity."""
+    desk = Desk(tmp_path, f'cat "$input/serves/space" > /dev/null; {BY_IDENTITY}')
     desk.remove(MEMOS)
     desk.forget_inputs()
-    assert desk.purge("o1") == []
-    assert desk.spaces() == {"app_notes_athens"}
+    assert desk.purge("o1") == ["provider-refused"]
+    assert desk.spaces() == BOTH
 
 
 def test_purge_uses_the_name_that_the_program_last_accepted(tmp_path):
@@ -199,7 +198,8 @@ def test_orphans_of_an_older_release_lose_their_logins_and_keep_their_data(tmp_p
     else:
         assert desk.purge("o1") == ["provider-refused"]
     assert (desk.spaces(), desk.logins()) == (BOTH, {})
-    assert desk.calls() == {f"{verb} {UNKNOWN_VALUE}" for verb in ("retire", "remove", "purge")}
+    verbs = ("retire", "remove", "purge") if lacks_inputs else ("retire", "remove")
+    assert desk.calls() == {f"{verb} {UNKNOWN_VALUE}" for verb in verbs}
 
 
 @pytest.mark.parametrize("lacks_inputs", [True], indirect=True)
