@@ -378,6 +378,20 @@ def test_every_key_that_a_service_may_have_is_known() -> None:
     assert sum(map(len, tables)) == len(service_keys())
 
 
+def test_only_volumes_that_are_named_like_caches_are_disposable(folder):
+    (folder / "compose.yaml").write_text("services: {web: {image: 'notes:1', volumes: [/data, /app/tmp]}}")
+    seen = RemoteImage(DIGEST, config={"Volumes": {"/srv/notes/store": {}, "/var/cache": {}}})
+    images = {"docker.io/library/notes:1": seen}
+    done = draft_module(load([folder / "compose.yaml"], ()), "notes", template_mesh().mesh, images=images)
+    mounts = done.module["containers"]["web"]["mounts"]
+    assert {path: done.module["requires"][name]["host"] for path, name in mounts.items()} == {
+        "/data": "directory",
+        "/srv/notes/store": "directory",
+        "/app/tmp": "volume",
+        "/var/cache": "volume",
+    }
+
+
 def test_unmounted_image_volumes_are_kept(folder):
     (folder / "compose.yaml").write_text("services: {web: {image: 'nextcloud:31', tmpfs: [/tmp]}}")
     seen = RemoteImage(DIGEST, config={"Volumes": {"/var/www/html": {}, "/spool/": {}, "/tmp": {}}})
@@ -389,7 +403,7 @@ def test_unmounted_image_volumes_are_kept(folder):
     )
     mounts = done.module["containers"]["web"]["mounts"]
     kinds = {path: done.module["requires"][name]["host"] for path, name in mounts.items()}
-    assert kinds == {"/var/www/html": "directory", "/spool": "volume"}
+    assert kinds == {"/var/www/html": "directory", "/spool": "directory"}
 
 
 @pytest.mark.parametrize(

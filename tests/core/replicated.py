@@ -57,6 +57,7 @@ def generated_shop(*replicas, edit=lambda module: None, **settings):
         user=None,
         volumes=[],
         backing=[BackingService.POSTGRES, BackingService.REDIS],
+        has_disposable_queue=True,
         release={"command": ["migrate"]},
         workers=[{"command": ["sidekiq"]}, {"command": ["clock"]}],
     )

@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.app.add.called_services import with_called_services
 from gitmesh.app.add.draft import DraftListener
@@ -57,6 +58,7 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
     head: Checkout
     tree: Checkout
     listener: DraftListener
+    adds_replicas: bool = False
 
     def draft(self, prompter: ImagePrompter | None) -> ImageDraft:
         """Write the module, or compare the existing one with the image and the options."""
@@ -161,6 +163,7 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
     def _settings(self, image: str, seen: RemoteImage, prompter: ImagePrompter | None) -> ImageSettings:
         options = with_called_services(self.head.mesh, self.request.options, self.environment)
         settings = decide_settings(image, seen, options, prompter)
+        settings = replace(settings, has_disposable_queue=self.adds_replicas)
         unmapped = module_document(self.source, image, settings)
         return with_mappings(settings, parse_mappings(options.mappings), self.head, unmapped)
 
@@ -182,6 +185,7 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
             service=self.name,
             node=self.node,
             environment=self.environment,
+            adds_replicas=self.adds_replicas,
         )
         revision = existing.revise(self.request.options, seen)
         self.listener.show_notes(revision.notes)

@@ -55,11 +55,11 @@ _WIRING = {
         requires={"database": {"module": "mariadb-database"}}, secrets={"DATABASE_URL": "${database:url}"}
     ),
     BackingService.REDIS: Wiring(
-        requires={"queue-key": {"module": "secret"}, "queue": {"host": "volume"}},
+        requires={"queue-key": {"module": "secret"}, "queue": {"host": "directory"}},
         # redis-cli would send an omitted user as an empty name.
         secrets={"REDIS_URL": "redis://default:${queue-key:value}@redis:6379"},
     ),
-    # Its name differs from the private Redis's `queue`, whose record is that of a volume.
+    # Its name differs from the private Redis's `queue`, whose record is that of a directory.
     BackingService.QUEUE: Wiring(
         requires={"broker": {"module": _REDIS, EXCLUSIVE: True}},
         secrets={"REDIS_URL": "${broker:url}", "CELERY_BROKER_URL": "${broker:url}"},
@@ -101,6 +101,8 @@ def module_document(name: str, image: str, settings: ImageSettings) -> dict[str,
     """Return the module for the pinned `image`."""
     wirings = _wirings(settings)
     requires = {key: value for each in wirings for key, value in each.requires.items()}
+    if settings.has_disposable_queue and BackingService.REDIS in settings.backing:
+        requires["queue"] = {"host": "volume"}
     mounts = _name_directories(settings.volumes, settings.directories, requires)
     requires |= {each: {"host": "directory"} for each in mounts.values()}
     after = {"after": [_REDIS]} if BackingService.REDIS in settings.backing else {}
@@ -203,6 +205,7 @@ def written_settings(document: Mapping[str, Json], container: str) -> ImageSetti
         directories={path: name for path, name in mounts.items() if isinstance(name, str)},
         discarded=list(application.get("image-paths", ())),
         backing=[each for each in BackingService if _has_backing(document, each)],
+        has_disposable_queue=_REDIS in containers and requires.get("queue", {}).get("host") == "volume",
         databases=_further_databases(document),
         services=[
             service if name == f"{service}-service" else name

@@ -40,8 +40,8 @@ from gitmesh.repo.yaml.document import read
 
 _COMMENT = re.compile(rb"(?:^|\s)#")
 _PRIVATE_REDIS_WARNING = (
-    "warning: the shared queue replaces the private Redis, whose waiting and scheduled jobs are deleted; "
-    "let the workers finish them first"
+    "warning: the shared queue replaces the private Redis, whose waiting and scheduled jobs are not carried "
+    "over; let the workers finish them first"
 )
 
 
@@ -63,6 +63,7 @@ class ExistingModule(Struct, frozen=True, kw_only=True):
     """Only `service` may change, and only on this node if there is one."""
     environment: str
     """Where `service` will run if it is new."""
+    adds_replicas: bool = False
 
     def revise(self, options: ImageOptions, seen: RemoteImage | None) -> ModuleRevision:
         """Return the change that the options need. `seen` is None before the build. Raises UsageError."""
@@ -75,6 +76,9 @@ class ExistingModule(Struct, frozen=True, kw_only=True):
         called = called_services(written).values()
         options = replace(options, services=[each for each in options.services if each not in called])
         wanted = revise_settings(current, options, seen or RemoteImage(digest=""))
+        if BackingService.REDIS in {*wanted.backing} - {*current.backing}:
+            has_replicas = any(each.replicas for each in self.checkout.assignments_of(self.name))
+            wanted = replace(wanted, has_disposable_queue=has_replicas or self.adds_replicas)
         if seen and (undecided := undecided_volumes(wanted, seen)):
             keep = " ".join(f"--volume {each}" for each in undecided)
             raise UsageError(

@@ -60,6 +60,8 @@ class ImageSettings(Struct, frozen=True, kw_only=True):
     discarded: Sequence[str] = ()
     """The image's volumes that deliberately have no directory."""
     backing: Sequence[BackingService]
+    has_disposable_queue: bool = False
+    """Whether a private Redis has a volume, because a service with a directory cannot have replicas."""
     databases: Sequence[str] = ()
     """The names of further databases."""
     services: Sequence[str] = ()

@@ -241,6 +241,7 @@ def _image_addition(image: ImageRequest, addition: Addition, node: str | None) -
         head=addition.head,
         tree=addition.tree,
         listener=addition.listener,
+        adds_replicas=bool(addition.wishes.added_replicas),
     )
 
 

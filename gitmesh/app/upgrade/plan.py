@@ -30,6 +30,7 @@ from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.model.revision import altered_revisions, read_revisions
+from gitmesh.core.resolve.bind_requirements import used_requirements
 from gitmesh.repo.conversions.old_meshes import RETIRED_FILES
 from gitmesh.text.safe import safe
 
@@ -53,6 +54,18 @@ class UpgradePlan(Struct, frozen=True):
     pending: Sequence[str] = ()
     intended_errors: Mapping[str, int] = {}
     """The server error that the commit declares for the front page of each of these modules."""
+
+    @property
+    def volumes(self) -> list[str]:
+        """Return the volumes of the services, if the mesh is upgraded. Nobody may have chosen them."""
+        mesh = self.checkout.mesh
+        services = (each for each in mesh.assignments.values() if each.module in mesh.modules)
+        return sorted(
+            f"{service.id}.{each.name}"
+            for service in (services if "mesh.yaml" in self.files else ())
+            for each in used_requirements(mesh, service)
+            if each.contract == "volume" and not service.disposable
+        )
 
     @property
     def has_changes(self) -> bool:

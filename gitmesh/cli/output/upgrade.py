@@ -43,6 +43,10 @@ def describe_plan(plan: UpgradePlan) -> Iterator[str]:
         yield "These front pages answer a server error, which that commit declares as intended:"
         yield from (f"  {module}: front-page.status: {each}" for module, each in plan.intended_errors.items())
         yield "If one of them is broken, fix it first. Otherwise, its error would never count as a failure."
+    if plan.volumes:
+        yield "These volumes have no backups, and are deleted when their service moves or is removed:"
+        yield from (f"  {each}" for each in plan.volumes)
+        yield "To keep one, change it to `host: directory` after the upgrade. The node copies its contents."
     if plan.pending:
         yield "These services have changes that are not deployed yet, which the deployment can restart:"
         yield from (f"  {id_}" for id_ in plan.pending)
@@ -107,6 +111,7 @@ def as_json(plan: UpgradePlan, result: UpgradeResult) -> dict[str, object]:
         "nodes": nodes,
         "files": plan.files,
         "pending": list(plan.pending),
+        "volumes": plan.volumes,
         "intended_errors": dict(plan.intended_errors),
         "refusals": refused_result(plan.refusals, plan.checkout.files)["refusals"],
         "pull_request": to_builtins(result.pull_request),

@@ -109,7 +109,8 @@ def _image_mounts(
             # An engine creates the anonymous volume even inside another mount.
             mounted = [path for path in mounted if is_at_or_below(path, target)]
         if target.startswith("/") and unmounted_paths([target], mounted):
-            source = MountSource("directory" if target in content else "volume")
+            is_disposable = target not in content and is_cache(PurePosixPath(target).name)
+            source = MountSource("volume" if is_disposable else "directory")
             yield ServiceMount(
                 service=service,
                 key="image",
@@ -200,11 +201,6 @@ def _put_mount(builder: ModuleBuilder, service: str, mount: ServiceMount, contai
                 f"`{name}`, {_KINDS[mount.source.kind]}",
                 DraftedAs(reads=(name,), target=mount.target),
             )
-            if mount.source.kind == "volume" and not is_cache(mount.spelling, *mount.target.split("/")):
-                how = f"to keep the data, change `{name}` to `{{host: directory}}`"
-                ledger.ask(
-                    at, mount.about, f"{mount.target} is a disposable volume, so its data may be lost; {how}"
-                )
             is_unmanaged = mount.source.kind == "access" and not mount.read_only
             if is_unmanaged and not is_cache(*mount.target.split("/")):
                 how = (

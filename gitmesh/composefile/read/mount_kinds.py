@@ -42,8 +42,7 @@ def classify_source(kind: str, source: str, target: str, *, relative: bool, read
     if kind in ("tmpfs", "npipe", "cluster", "image"):
         return MountSource(kind)
     if kind == "volume":
-        disposable = not source or is_cache(source, PurePosixPath(target).name)
-        return MountSource("volume" if disposable else "directory")
+        return MountSource("volume" if is_cache(source, PurePosixPath(target).name) else "directory")
     if source.rstrip("/") in CLOCK or target in CLOCK:
         return MountSource("clock")
     if UNSET in source or source.startswith("~"):

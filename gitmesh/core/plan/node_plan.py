@@ -28,6 +28,7 @@ from gitmesh.core.model.declaration import (
     runs_differently,
 )
 from gitmesh.core.model.dependencies import sort_by_dependency, unmet_dependencies
+from gitmesh.core.model.format_versions import awaits_upgrade
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.core.model.image_versions import shown_image
 from gitmesh.core.model.isolation import Isolation
@@ -272,7 +273,7 @@ def _assignment_steps(
     if old is not None and new is not None and old.as_ != new.as_:
         yield Step(Verb.CHANGE_IDENTITY, new.as_, (f"was {old.as_}",))
     yield from _directory_steps(before, after)
-    yield from _dropped_volume_steps(before, after)
+    yield from _dropped_volume_steps(before, after, carries=not awaits_upgrade(change.new.gitmesh))
     yield from _guard_steps(before, after)
     yield from _port_steps(before, after)
     yield from host_changes(before.hosts, after.hosts)
@@ -380,9 +381,12 @@ def _directories_by_original_name(spec: AssignmentSpec) -> dict[str, tuple[str, 
     }
 
 
-def _dropped_volume_steps(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
+def _dropped_volume_steps(before: AssignmentSpec, after: AssignmentSpec, *, carries: bool) -> Iterator[Step]:
+    """Yield the volumes that are deleted. A node that `carries` copies one into a directory of its name."""
+    directories = _directories_by_original_name(after) if carries else {}
     for each in sorted(_volumes_of(before) - _volumes_of(after)):
-        yield Step(Verb.DROP_VOLUME, each.removeprefix("volume:"), ("deletes its contents",))
+        if each.partition("-")[2] not in directories:
+            yield Step(Verb.DROP_VOLUME, each.removeprefix("volume:"), ("deletes its contents",))
 
 
 def _volumes_of(spec: AssignmentSpec) -> set[str]:

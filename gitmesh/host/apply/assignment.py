@@ -15,6 +15,12 @@ from gitmesh.core.model.failed_run import NO_OUTPUT
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.plan.compare import ContainerAction, ContainerFingerprint, Decision, decide_container_action
 from gitmesh.fsops import RootDir
+from gitmesh.host.apply.carried_volumes import (
+    carry_over,
+    forget_other_copies,
+    is_still_needed,
+    replaced_volumes,
+)
 from gitmesh.host.apply.due_jobs import startable_part
 from gitmesh.host.apply.order import container_order, sort_for_stop
 from gitmesh.host.apply.placement import (
@@ -124,6 +130,29 @@ class AssignmentUpdate:
         """Stop the foreign containers that an operator allowed this assignment to replace."""
         if not self.held:
             self._prepare(self._runtime.take_over)
+
+    def carry_volumes(self) -> None:
+        """Fill the directories that replace volumes, and set `held` if one cannot be filled."""
+        if not self.held:
+            self.held = not self._try("its data", self._carry_volumes)
+
+    def _carry_volumes(self) -> None:
+        replaced = list(replaced_volumes(self._whole, self._before, self._items))
+        forget_other_copies(self._root, self._whole, replaced)
+        for each in replaced:
+            if not each.is_copied(self._root):
+                carry_over(self._root, each, self._before, self._stop_all)
+            if is_still_needed(self._root, self.id, self._before, each):
+                self._placement.files[each.unit] = self._before.files[each.unit]
+
+    def _stop_all(self) -> None:
+        observed = self._runtime.observe(self.id)
+        previous = load_specs_if_readable(StateStore(self._root), self._previous_bundle)
+        self._stops_first = True
+        for name in sort_for_stop(sorted(observed), previous.get(self.id), self._before.slots):
+            self._runtime.stop(self.id, name)
+            self._observed.pop(name, None)
+            self._stopped.append(name)
 
     def _prepare(self, action: Callable[[FilledAssignment, str], None]) -> None:
         """Run `action` for each new or changed container, and set `held` if any call fails."""

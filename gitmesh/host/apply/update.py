@@ -91,6 +91,7 @@ def _prepare(state: StateStore, runs: Sequence[AssignmentUpdate], before: Applie
     for run in reversed(runs):
         run.take_over()
     for run in runs:
+        run.carry_volumes()
         if not run.held:
             run.detect_drift(booted)
             record_upgrade(state, run.declared)

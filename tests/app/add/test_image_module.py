@@ -258,3 +258,12 @@ def test_malformed_mapping_is_refused_without_its_text(mappings):
 def test_capitals_are_corrected_except_in_the_tag():
     with pytest.raises(UsageError, match="/acme/site:RC1"):
         parse_image("example.org/Acme/Site:RC1")
+
+
+@pytest.mark.parametrize(("has_replicas", "kind"), [(False, "directory"), (True, "volume")])
+def test_private_redis_keeps_its_data_unless_replicas_rule_that_out(has_replicas, kind):
+    settings = written_settings(document(backing=[BackingService.REDIS]), "web")
+    module = module_document("shop", IMAGE, replace(settings, has_disposable_queue=has_replicas))
+    assert module["requires"]["queue"] == {"host": kind}
+    assert module["containers"]["web"]["update"] == "start-first"
+    assert module_document("shop", IMAGE, written_settings(module, "web")) == module

@@ -236,6 +236,19 @@ containers: {{app: {{image: 'registry.example.org/app:1@sha256:{digest}', publis
 """
 
 
+def test_volumes_are_listed(old: OldMesh) -> None:
+    module = PRIVATE.format(name="own", digest="0" * 64).replace(
+        "requires: {", "requires: {spool: {host: volume}, "
+    )
+    old.world.write(
+        "modules/own/module.yaml", module.replace("publish:", "mounts: {/spool: spool}, publish:")
+    )
+    old.world.write("assignments/athens/own.yaml", "{}\n")
+    old.world.commit_push()
+    assert old.world.deploy().pushed
+    assert old.upgrade("--dry-run", code=0)["volumes"] == ["own@athens.spool"]
+
+
 def test_a_server_error_that_a_page_answers_is_declared(
     old: OldMesh, monkeypatch: pytest.MonkeyPatch
 ) -> None:

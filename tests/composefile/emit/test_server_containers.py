@@ -131,16 +131,6 @@ def test_reimport_keeps_a_generated_login_for_review(tmp_path):
     assert "`queue` does not receive" in ledger_messages(done, Disposition.ASKS)["AMQP_PASSWORD"]
 
 
-def test_non_cache_volume_needs_review(tmp_path):
-    done = draft_compose(
-        tmp_path, "services: {app: {image: a, volumes: ['/srv/uploads', 'cache:/srv/c', '/tmp']}}"
-    )
-    asked = [
-        each.message for each in done.ledger.with_outcome(Disposition.ASKS) if each.about == "app.volumes"
-    ]
-    assert len(asked) == 1 and "/srv/uploads" in asked[0]
-
-
 FOLDERS = """services:
   app: {image: a, volumes: ['./app/data:/data', 'web:/app/keys']}
   search: {image: b, volumes: ['./search/data:/var/data']}
@@ -231,19 +221,12 @@ def test_key_fingerprint_is_not_generated(tmp_path):
         ("results:/srv/run-results", "directory"),
         ("model-cache:/models", "volume"),
         ("work:/app/tmp/", "volume"),
+        ("/app/run-results", "directory"),
     ],
 )
 def test_a_named_volume_may_be_lost_only_if_it_is_called_a_cache(tmp_path, mount, kind):
     done = draft_compose(tmp_path, f"services: {{db: {{image: a/b:1, volumes: ['{mount}']}}}}")
     assert list(mount_kinds(done).values()) == [kind]
-
-
-@pytest.mark.parametrize(
-    ("path", "is_asked"), [("/app/modules", True), ("/app/run-results", True), ("/var/cache/nginx", False)]
-)
-def test_an_anonymous_volume_is_asked_about_unless_it_is_a_cache(tmp_path, path, is_asked):
-    done = draft_compose(tmp_path, f"services: {{web: {{image: a/b:1, volumes: ['{path}']}}}}")
-    assert any("may be lost" in each for each in ledger_messages(done, Disposition.ASKS).values()) is is_asked
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,163 @@
+"""A volume that becomes a directory keeps its contents, whatever fails or is killed on the way."""
+
+from __future__ import annotations
+
+import os
+import shutil
+
+import pytest
+from msgspec.structs import replace
+
+from gitmesh import __version__
+from gitmesh.core.model.declaration import AssignmentSpec, Declaration, DirectorySpec, MountSpec
+from gitmesh.core.model.health import AssignmentHealth
+from gitmesh.core.model.plan_steps import Verb
+from gitmesh.core.plan.node_plan import plan_node
+from gitmesh.host.apply import carried_volumes
+from gitmesh.host.fill.holes import Values
+from gitmesh.host.node.state import APPLIED, FAILED, HealthWatch, RunHistory, StateStore
+from gitmesh.host.runtimes.create import create_runtime
+from gitmesh.host.runtimes.units import is_volume_unit
+from tests.host.fake_node import Node
+from tests.host.runtimes.booted.full_declaration import ADDRESS, HOSTS, MESH, box
+
+pytestmark = [pytest.mark.integration, pytest.mark.rule("G8")]
+WEB, PLACE, IMAGE = "web@athens", "/var/lib/mesh/web/job-queue", f"example.org/web@sha256:{'1' * 64}"
+PODMAN = """#!/bin/sh
+case "$1 $2" in
+  "volume exists") test -d "{volumes}/$3" ;;
+  "volume inspect") echo "{volumes}/$4" ;;
+  ps*) cat "{volumes}/users" 2>/dev/null || true ;;
+esac
+"""
+
+
+def declared(mount: MountSpec, **directories: DirectorySpec) -> Declaration:
+    containers = {"web": box(IMAGE, mounts={"/data": mount})}
+    spec = AssignmentSpec("web_athens", containers=containers, directories=directories)
+    return Declaration(
+        MESH, "hellas", "athens", ADDRESS, "/var/lib/mesh", HOSTS, {WEB: spec}, gitmesh=__version__
+    )
+
+
+DIRECTORY = DirectorySpec(PLACE, f"{os.getuid()}:{os.getgid()}", "0700")
+OLD = declared(MountSpec("volume:web_athens-job-queue", kind="volume"))
+NEW = declared(MountSpec(PLACE), **{"job-queue": DIRECTORY})
+
+
+class Site(Node):
+    """A node with podman's real units, whose service has written to its volume, and does so as it stops."""
+
+    def __init__(self, folder, monkeypatch) -> None:
+        for name in ("node", "bin", "volumes/hellas.web.job-queue.volume/jobs"):
+            (folder / name).mkdir(parents=True)
+        super().__init__(folder / "node")
+        self.programs, self.directory = folder / "bin", self.path / PLACE.lstrip("/")
+        self.volume = folder / "volumes/hellas.web.job-queue.volume"
+        self.install("podman", PODMAN.format(volumes=self.volume.parent))
+        monkeypatch.setenv("PATH", f"{self.programs}:{os.environ['PATH']}")
+        stop = self.runtime.stop
+
+        def flush_and_stop(*names):
+            if self.volume.exists():
+                (self.volume / "last").write_text("flushed")
+            stop(*names)
+
+        self.runtime.items = create_runtime(self.root, NEW, Values(), "podman").items
+        self.runtime.stop = flush_and_stop
+        assert self.deploy(OLD) == APPLIED
+        (self.volume / "jobs/1").write_text("job")
+        self.runtime.take()
+
+    def install(self, name: str, script: str) -> None:
+        (self.programs / name).write_text(script)
+        (self.programs / name).chmod(0o755)
+
+    def deploy(self, declaration: Declaration) -> str:
+        return self.apply(declaration, Values())[WEB].result
+
+    def has_volume_unit(self) -> bool:
+        return any(is_volume_unit(str(each)) for each in self.path.rglob("*.service"))
+
+    def copied(self) -> dict[str, str]:
+        files = (each for each in self.directory.rglob("*") if each.is_file() and each.name != ".gitmesh")
+        return {each.name: each.read_text() for each in files}
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    made = Site(tmp_path, monkeypatch)
+    yield made
+    made.root.close()
+
+
+WHOLE = {"1": "job", "last": "flushed"}
+
+
+def test_contents_are_copied_once_and_the_volume_stays_until_the_version_is_stable(site, monkeypatch):
+    outcome = site.apply(NEW, Values())[WEB]
+    assert (outcome.result, outcome.drifted, site.runtime.take()) == (APPLIED, (), ["stop web", "start web"])
+    assert site.copied() == WHOLE
+
+    (site.directory / "last").write_text("newer")
+    assert site.deploy(NEW) == APPLIED and not site.runtime.take() and site.has_volume_unit()
+    stable = {WEB: RunHistory(HealthWatch("", AssignmentHealth.WORKS, 0), worked="1-x")}
+    monkeypatch.setattr(StateStore, "run_histories", lambda _: stable)
+    assert site.deploy(NEW) == APPLIED and not site.has_volume_unit()
+    assert site.copied() == WHOLE | {"last": "newer"}
+
+
+def test_after_a_rollback_neither_copy_is_overwritten(site):
+    assert site.deploy(NEW) == site.deploy(OLD) == APPLIED
+    (site.volume / "jobs/2").write_text("later job")
+    site.runtime.take()
+    assert site.deploy(NEW) == FAILED
+    assert not site.runtime.take() and site.has_volume_unit() and site.copied() == WHOLE
+
+    shutil.rmtree(site.directory / "jobs")  # the printed fix
+    (site.directory / "last").unlink()
+    assert site.deploy(NEW) == APPLIED and site.copied() == WHOLE | {"2": "later job"}
+
+
+def test_old_version_keeps_running_if_the_copy_cannot_fit(site, monkeypatch):
+    monkeypatch.setattr(carried_volumes, "has_free_space", lambda *_: False)
+    assert site.deploy(NEW) == FAILED and not site.runtime.take() and site.has_volume_unit()
+
+
+@pytest.mark.parametrize("fault", ["copy fails", "still in use", "killed"])
+def test_nothing_starts_on_an_incomplete_copy(site, monkeypatch, fault):
+    users = site.volume.with_name("users")
+    if fault == "still in use":
+        users.write_text("hellas.web.nightly.job\n")
+    else:
+        site.install("cp", f"#!/bin/sh\necho part > {site.directory}/partial; exit 1\n")
+    if fault == "killed":
+        with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
+            patch.setattr(carried_volumes, "last_line", lambda _: 1 / 0)
+            site.deploy(NEW)
+    else:
+        assert site.deploy(NEW) == FAILED and not site.copied()
+    assert site.runtime.take() == ["stop web"] and site.has_volume_unit()
+    assert not list(site.path.rglob("hellas.web.web.service")), "a reboot would start it"
+
+    for each in (users, site.programs / "cp"):
+        each.unlink(missing_ok=True)
+    assert site.deploy(NEW) == APPLIED and site.copied() == WHOLE
+
+
+@pytest.mark.parametrize(
+    ("new", "is_deleted"),
+    [
+        (NEW, False),
+        (declared(MountSpec(PLACE), jobs=replace(DIRECTORY, was="job-queue")), False),
+        (declared(MountSpec(PLACE), jobs=DIRECTORY), True),
+    ],
+    ids=["same name", "renamed", "another name"],
+)
+def test_plan_says_whether_the_contents_are_deleted(site, new, is_deleted):
+    def deletes(declaration):
+        return Verb.DROP_VOLUME in {step.verb for each in plan_node(OLD, declaration) for step in each.steps}
+
+    assert site.deploy(new) == APPLIED
+    assert deletes(new) == is_deleted == (not site.copied())
+    assert deletes(replace(new, gitmesh="0.7.0")), "a node of that release copies nothing"
