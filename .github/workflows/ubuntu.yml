@@ -51,7 +51,7 @@ jobs:
         working-directory: ${{ runner.temp }}
         run: |
           address=$(hostname -I | cut -d' ' -f1)
-          gitmesh start home.arpa "$USER@$address" --yes
+          gitmesh start home.arpa "$USER@$address" --no-alerts --yes
           cd home
           gitmesh add gitea --yes --no-password
           # Caddy signs local names with its own authority.

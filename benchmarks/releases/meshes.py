@@ -57,6 +57,7 @@ class BenchmarkMesh:
         """Follow the quick start. gitmesh installs its own wheel on the nodes, where pip compiles it."""
         self.install(self.name, self.revision)
         start = f"gitmesh start {self.domain} root@{self.address} --isolation enforce --yes"
+        start += " $(gitmesh start --help | grep -o -m1 -e --no-alerts)"  # earlier releases lack the option
         run_on_laptop(self.lab, f". ./{self.name}.env && {start}")
         self.run("git config user.name operator && git config user.email operator@example.org")
         for node in self.nodes[1:]:

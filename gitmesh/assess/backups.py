@@ -18,6 +18,8 @@ from gitmesh.core.model.schedule import fixed_interval
 from gitmesh.core.model.wal import LogState, LogStatus
 
 _UPLOAD_SECONDS = 60
+_UNNOTICED_SECONDS = 2 * _UPLOAD_SECONDS
+"""How old the last upload can be when a node reports that none is late."""
 
 
 class Protection(StrEnum):
@@ -107,7 +109,7 @@ def with_declared_backups(status: MeshStatus, declarations: Iterable[Declaration
 def data_at_risk(status: MeshStatus) -> list[DataAtRisk]:
     """Return how much each backed-up requirement can lose, according to the nodes' reports."""
     sets, found = backups_of(status).sets, []
-    silences = {each.node: each.age or 0 for each in status.nodes if each.silent}
+    report_ages = {each.node: each.age or 0 for each in status.nodes}
     for declared, server in _declared_data(status.declared_backups):
         if (saved := sets.get(declared.assignment)) is None:
             continue
@@ -115,7 +117,7 @@ def data_at_risk(status: MeshStatus) -> list[DataAtRisk]:
         if log and f"{module_of(declared.assignment)}.{declared.requirement}" in (log.lacks or ()):
             log = None
         choices = [
-            (_loss_with_log(log, status.now, silences.get(node_of(server), 0)), Protection.CONTINUOUS),
+            (_loss_with_log(log, status.now, report_ages.get(node_of(server), 0)), Protection.CONTINUOUS),
             (_loss_with_points(saved, declared.seconds, status.now), Protection.POINTS),
         ]
         known = [(seconds, how) for seconds, how in choices if seconds is not None]
@@ -166,17 +168,17 @@ def _loss_with_points(saved: BackupStatus, interval: int | None, now: int) -> in
     return max(interval or 0, max(saved.due, now) - saved.points[-1].time)
 
 
-def _loss_with_log(log: LogStatus | None, now: int, silence: int) -> int | None:
+def _loss_with_log(log: LogStatus | None, now: int, report_age: int) -> int | None:
     """Return None unless the server's node reports a restorable span.
 
-    A node that has been silent for `silence` seconds may still take writes, without a way to save them.
+    Only that report confirms an upload. Later ones may have failed, and the node may be unable to say so.
     """
     if log is None or not log.spans or log.state is LogState.UNCOVERED:
         return None
     awaits_base = bool(log.message)
     is_current = log.state is LogState.SAVING and not log.unsaved_since
     if is_current or (log.state is LogState.STOPPED and not awaits_base):
-        return _UPLOAD_SECONDS + silence
+        return _UNNOTICED_SECONDS + report_age
     saved_until = log.spans[-1].end or log.unsaved_since
     return max(_UPLOAD_SECONDS, now - saved_until) if saved_until else None
 

@@ -13,7 +13,6 @@ from gitmesh.assess.status import STOPPED, MeshStatus, NodeStatus
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.core.model.node_warning import (
-    BACKUP_LATE_SECONDS,
     CERTIFICATE_WARN_SECONDS,
     NodeWarning,
     WarningKind,
@@ -47,7 +46,6 @@ def health_warnings(status: MeshStatus) -> list[HealthWarning]:
         if not node.silent and not node.note:
             found += _capacity_warnings(node)
             found += _certificate_warnings(node, status)
-            found += _paused_backup_warnings(node, status.now)
     return found
 
 
@@ -102,14 +100,3 @@ def _needs_renewal(warning: NodeWarning, status: MeshStatus) -> bool:
     service = assignment_of(warning.route or "")
     is_stopped = any(node.assignments.get(service) == STOPPED for node in status.nodes)
     return not is_stopped and service not in status.previews
-
-
-def _paused_backup_warnings(node: NodeStatus, now: int) -> Iterator[HealthWarning]:
-    """Yield a warning if a pause delays backups. Other late backups have the condition `backup-overdue`."""
-    sets = node.backups.sets if node.paused else {}
-    if late := [name for name, each in sets.items() if 0 < each.due < now - BACKUP_LATE_SECONDS]:
-        text = f"{node.node} is paused, so the backup of {join_with_and(late)} is late"
-        resume = Hint(
-            f"gitmesh node resume {node.node}", remark="for a local pause, on the node without its name"
-        )
-        yield HealthWarning(node.node, f"{node.node} backup-paused", text, resume)

@@ -31,8 +31,10 @@ from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
+from gitmesh.core.model.node_warning import BACKUP_LATE_SECONDS
 from gitmesh.core.model.paths import contains_any_path
 from gitmesh.core.model.record import Record
+from gitmesh.core.model.trait import Trait
 from gitmesh.text.wording import in_utc, short_time
 from gitmesh.trust.documents import NodeState, Report, ReportedPause, Slice, with_purge_command
 from gitmesh.trust.moved_away import may_run
@@ -105,6 +107,7 @@ def read_report(
         return replace(_with_uniform_state(node, STALE, report.stale or ""), conditions=[left], failures=[])
     if pause := active_pause(report.paused, approved, now):
         ongoing = [pause_condition(node.node, pause), *_moves_blocked_by_pause(report, assignments, record)]
+        ongoing += _backup_problems_in_pause(node, now)
         return replace(_with_uniform_state(node, PAUSED), paused=describe_pause(pause), conditions=ongoing)
     if now - report.issued > SILENT_AFTER_SECONDS:
         message = f"has not reported since {short_time(report.issued, now)}"
@@ -112,6 +115,20 @@ def read_report(
         text = report.stale or f"its node has not reported since {in_utc(report.issued)}"
         return replace(_with_uniform_state(node, STALE, text), conditions=[silent])
     return _with_uniform_state(node, STALE, report.stale) if report.stale else node
+
+
+def _backup_problems_in_pause(node: NodeStatus, now: int) -> Iterator[Condition]:
+    """Yield the reported problems, and the backups that the node has missed while it was off."""
+    reported = [each for each in node.conditions if each.reason.has(Trait.BACKUP)]
+    yield from reported
+    overdue = {each.subject for each in reported if each.reason is Reason.BACKUP_OVERDUE}
+    is_off = (node.age or 0) > SILENT_AFTER_SECONDS
+    for name, saved in node.backups.sets.items() if is_off else ():
+        subject, late = name if name in node.assignments else node.node, saved.due + BACKUP_LATE_SECONDS
+        if saved.due and late < now and subject not in overdue:
+            overdue.add(subject)
+            message = f"has missed the backup of {in_utc(saved.due)}: {node.node} is paused and not reporting"
+            yield Condition(subject, Reason.BACKUP_OVERDUE, message, Severity.FAILED, late)
 
 
 def _moves_blocked_by_pause(

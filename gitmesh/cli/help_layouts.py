@@ -33,10 +33,11 @@ _SERVICE = {"Setting options": "--set --secret --from-file", **_IMAGE, **_REQUIR
 
 LAYOUTS = {
     "start": HelpLayout(
-        common="--name --email --behind-proxy --dns-provider --copy-keys --dry-run --undo --yes",
+        common="--name --email --behind-proxy --dns-provider --copy-keys --no-alerts --dry-run --undo --yes",
         groups={
             "Network options": "--public --address --behind-proxy --isolation",
             "DNS and certificate options": "--email --dns-check --dns-provider --dns-credentials",
+            "Alert options": "--alert-webhook --no-alerts",
         },
     ),
     "add": HelpLayout(

@@ -44,7 +44,7 @@ def losses(status):
 @pytest.mark.parametrize(
     ("log", "expected", "waits"),
     [
-        (SAVING, (Protection.CONTINUOUS, 60), False),
+        (SAVING, (Protection.CONTINUOUS, 120), False),
         (replace(SAVING, unsaved_since=NOW - 150), (Protection.CONTINUOUS, 150), False),
         (None, (Protection.POINTS, DAY), True),
         (LogStatus(state=LogState.STARTING), (Protection.POINTS, DAY), True),
@@ -65,10 +65,11 @@ def test_database_is_protected_only_by_a_reported_log(log, expected, waits):
     assert [each.kind for each in gaps] == [GapKind.NO_BASE] * waits
 
 
-def test_a_silent_node_can_lose_everything_since_its_report():
+@pytest.mark.parametrize("age", [100, 3000, DAY // 2])
+def test_a_node_can_lose_everything_since_the_upload_that_it_last_confirmed(age):
     status = status_with(SAVING)
-    status = replace(status, nodes=[status.nodes[0], replace(status.nodes[1], age=DAY // 2)])
-    assert losses(status)["database"] == (Protection.CONTINUOUS, DAY // 2 + 60)
+    status = replace(status, nodes=[status.nodes[0], replace(status.nodes[1], age=age)])
+    assert losses(status)["database"] == (Protection.CONTINUOUS, age + 120)
 
 
 @pytest.mark.parametrize(

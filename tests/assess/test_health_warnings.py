@@ -9,10 +9,9 @@ from gitmesh.assess.health_warnings import warnings_in
 from gitmesh.assess.notices import NOTICE_TIMING, chat_payload, problems_in
 from gitmesh.assess.overview import Overview
 from gitmesh.assess.status import APPLIED, STOPPED, MeshStatus, NodeStatus
-from gitmesh.core.model.backup import BackupReport, BackupStatus
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
-from gitmesh.core.model.node_warning import BACKUP_LATE_SECONDS, NodeWarning, WarningKind
+from gitmesh.core.model.node_warning import NodeWarning, WarningKind
 from gitmesh.core.model.notices import due_notices
 from gitmesh.trust.documents import Capacity, SpaceUsage
 
@@ -74,9 +73,3 @@ def test_failure_replaces_its_warning_without_resolving_it(warning, later, failu
     failed = status_with(later, conditions=[failure])
     problems = problems_in(Overview.of(failed))
     assert problems.causes and not warnings_in(failed) and key.startswith(problems.unknown)
-
-
-@pytest.mark.parametrize(("paused", "late", "count"), [("paused", 1, 1), ("paused", 0, 0), ("", 1, 0)])
-def test_backup_that_a_pause_delays(paused: str, late: int, count: int) -> None:
-    backups = BackupReport({EDGE: BackupStatus(due=NOW - BACKUP_LATE_SECONDS - late)})
-    assert len(warnings_in(status_with(paused=paused, backups=backups))) == count

@@ -51,7 +51,7 @@ def started_mesh(
 
 def start_mesh(booted: Lab) -> None:
     """Run the quick start's first command, with isolation, and prepare the second server."""
-    run_on_laptop(booted, f"{START} --isolation enforce --yes")
+    run_on_laptop(booted, f"{START} --isolation enforce --no-alerts --yes")
     in_clone(booted, "git config user.name operator && git config user.email operator@example.org")
     install_gitmesh(booted, SECOND)
 

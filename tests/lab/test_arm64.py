@@ -94,7 +94,7 @@ def reader(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Reader]:
 
 
 def test_start_sets_up_an_arm64_node(reader: Reader) -> None:
-    reader.run(f"{START} --isolation enforce --yes")
+    reader.run(f"{START} --isolation enforce --no-alerts --yes")
     assert "arch: aarch64" in (reader.booted[LAPTOP].home / f"example/nodes/{SERVER}.yaml").read_text()
 
 

@@ -115,7 +115,7 @@ def laptop_address(booted: Lab) -> str:
 
 def test_start_and_add_work_before_nginx_is_configured(booted: Lab) -> None:
     block = server_block(
-        run_on_laptop(booted, f"{START} --isolation enforce --behind-proxy 127.0.0.1 --yes").said
+        run_on_laptop(booted, f"{START} --isolation enforce --behind-proxy 127.0.0.1 --no-alerts --yes").said
     )
     added = in_clone(booted, "gitmesh add gitea --yes")
     assert SITE in server_block(added)

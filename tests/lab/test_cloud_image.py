@@ -40,7 +40,7 @@ OUTSIDER = "sparta"
 RENAMED = "any-name.example.org"
 CLIENT, STRANGER = "2001:db8:9::9", "2001:db8:9::100"
 SETTINGS = "/proc/sys/net/ipv6/conf"
-START = "gitmesh start example.org admin@cloud --yes"
+START = "gitmesh start example.org admin@cloud --no-alerts --yes"
 
 _SSH_CONFIG = f"""\
 StrictHostKeyChecking accept-new

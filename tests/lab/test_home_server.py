@@ -22,7 +22,8 @@ from tests.lab.registry import push_image
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.soak, pytest.mark.real]
-START = f"gitmesh start example.org root@{WORLD}.7 --dns-provider httpreq --dns-credentials dns.env --yes"
+START = f"gitmesh start example.org root@{WORLD}.7 --dns-provider httpreq --dns-credentials dns.env"
+START += " --no-alerts --yes"
 LEGO = f"lego@{SERVER}"
 _MODULE = PROJECT / "catalogue/modules/lego"
 

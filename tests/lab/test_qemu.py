@@ -56,7 +56,7 @@ def on_server(booted: Lab, script: str) -> str:
 
 
 def test_quick_start_with_crun_apparmor_kernel_wireguard_and_little_memory(booted: Lab) -> None:
-    run_on_laptop(booted, f"{START} --yes")
+    run_on_laptop(booted, f"{START} --no-alerts --yes")
     added = run_on_laptop(booted, f"{ADD} --yes --wait 40", within=45 * 60)
     sign_in(booted, SITE, password_in(added.said))
     assert_containers_are_confined(booted)

@@ -64,7 +64,7 @@ def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
 def quick_start(machines: Lab) -> tuple[str, str]:
     """Run `start` and `add`, and return their output and durations. A tier that runs alone needs them too."""
     began = time.monotonic()
-    output = run_on_laptop(machines, f"{START} --isolation enforce --yes").said
+    output = run_on_laptop(machines, f"{START} --isolation enforce --no-alerts --yes").said
     started = time.monotonic()
     output += run_on_laptop(machines, f"{ADD} --yes").said
     return output, f"start {started - began:.0f} s, add {time.monotonic() - started:.0f} s"
@@ -152,7 +152,7 @@ def test_second_node_is_replaced(booted: Lab) -> None:
 
 def unattended_recipe(title: str) -> str:
     """Return a script that runs the recipe in the mesh repository without prompts."""
-    return f"set -e; cd example\n{recipe(title).replace(START, f'{START} --yes')}"
+    return f"set -e; cd example\n{recipe(title).replace(START, f'{START} --no-alerts --yes')}"
 
 
 @pytest.mark.soak
@@ -182,7 +182,7 @@ def test_undo_keeps_data_that_start_reuses(booted: Lab) -> None:
     )
     refused = run_on_laptop(booted, f"{START} --folder new --yes", check=False).said
     assert "mv /etc/gitmesh " in refused and "mv /var/lib/mesh " in refused
-    run_on_laptop(booted, f"{START} --yes && cd example && gitmesh add gitea --node {SERVER}")
+    run_on_laptop(booted, f"{START} --no-alerts --yes && cd example && gitmesh add gitea --node {SERVER}")
     sign_in(booted, SITE, password)
     assert "was seen before" not in run_on_laptop(booted, "cd example && gitmesh status").said
 

@@ -76,7 +76,7 @@ def as_root(booted: Lab, script: str) -> str:
 
 
 def start_as(user: str) -> str:
-    return f"{START.replace('root@', f'{user}@')} --yes"
+    return f"{START.replace('root@', f'{user}@')} --no-alerts --yes"
 
 
 def await_site(booted: Lab) -> None:

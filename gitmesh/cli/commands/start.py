@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, DeclinedError, UsageError
 from gitmesh.app.keys.dns_credentials import LEGO
@@ -31,15 +32,35 @@ from gitmesh.app.roles.start_steps import start_steps, undo_steps, wait_step
 from gitmesh.app.start.existing_mesh import adopt_clone, clone_steps
 from gitmesh.app.start.images import PinImagesStep
 from gitmesh.app.start.plan import StartOptions, inspect_machine, plan_first_node
+from gitmesh.app.status.webhook import is_web_url
 from gitmesh.assess.status import ALERTS
 from gitmesh.cli.commands.add import add
 from gitmesh.cli.options import shell_commands_option
 from gitmesh.cli.output.node_setup import offer_firewall_step, preview_step, print_step
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.terminal import print_error
+from gitmesh.cli.secret_option import read_secret_options
 from gitmesh.core.model import wireguard
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.text.safe import safe
+
+
+class _AlertOptions(Struct, frozen=True):
+    webhook: Path | None
+    are_refused: bool
+
+    def check(self) -> None:
+        """Raise `CommandError` now for what would otherwise fail only after the whole setup."""
+        if self.webhook is None:
+            return
+        if self.are_refused:
+            raise UsageError("--alert-webhook and --no-alerts cannot be combined\nomit one")
+        # A pipe would be empty when `add` reads it again.
+        secrets = read_secret_options((f"webhook={self.webhook}",)) if self.webhook.is_file() else {}
+        if not (secrets and is_web_url(secrets["webhook"].reveal().decode(errors="replace"))):
+            raise UsageError(
+                "--alert-webhook needs a regular file with one URL that starts with https:// or http://"
+            )
 
 
 class _SuggestsResume(click.Command):
@@ -102,6 +123,13 @@ class _SuggestsResume(click.Command):
     help="Block or only report the connections that no service has declared. Default: enforce, but report "
     "with --yes or without a terminal.",
 )
+@click.option(
+    "--alert-webhook",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="Send alerts to the Slack, Mattermost, Discord or ntfy webhook whose URL is in this file.",
+)
+@click.option("--no-alerts", is_flag=True, help="Do not set up alerts. `gitmesh add alerts` does so later.")
 @click.option("--dry-run", is_flag=True, help="Run the checks and print the commands without running them.")
 @click.option("--undo", is_flag=True, help="Uninstall gitmesh from the machine, keeping data and packages.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
@@ -118,8 +146,8 @@ def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, 
 
     Checks the machine, lists any problems and asks for confirmation. Then installs packages, gitmesh, the
     mesh's git remote, the vault, Caddy and PostgreSQL, and creates the mesh repository in a local folder.
-    If ufw is enabled, offers to open the node's ports; --yes accepts. Finally, offers to set up alerts; --yes
-    declines.
+    If ufw is enabled, offers to open the node's ports; --yes accepts. Finally, offers to set up alerts; with
+    --yes, a new mesh needs --alert-webhook or --no-alerts.
 
     Run the command again to resume after an interruption or `--undo`, or to correct DOMAIN. To install a new
     version, use `gitmesh upgrade`. To replace a lost first node, use `gitmesh recover`.
@@ -129,6 +157,8 @@ def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, 
     """
     domain = domain.lower().removesuffix(".")
     account = read_dns_account(domain, settings.pop("dns_provider"), settings.pop("dns_credentials"))
+    alerts = _AlertOptions(settings.pop("alert_webhook"), settings.pop("no_alerts"))
+    alerts.check()
     is_attended = is_interactive() and not yes
     may_clone = is_attended or (dry_run and not yes)
     options = StartOptions(
@@ -142,7 +172,7 @@ def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, 
     if can_clone(first, survey):
         _offer_clone(first, survey, dry_run)
     else:
-        _run_setup(first, survey, copy, dry_run, yes)
+        _run_setup(first, survey, copy, alerts, dry_run=dry_run, yes=yes)
 
 
 def _offer_clone(first: FirstMachine, survey: Survey, dry_run: bool) -> None:
@@ -159,14 +189,23 @@ def _offer_clone(first: FirstMachine, survey: Survey, dry_run: bool) -> None:
     click.echo("if a computer was lost, revoke its keys:\n  gitmesh help lost-keys")
 
 
-def _run_setup(first: FirstMachine, survey: Survey, copy: Path | None, dry_run: bool, yes: bool) -> None:
+def _run_setup(
+    first: FirstMachine, survey: Survey, copy: Path | None, alerts: _AlertOptions, *, dry_run: bool, yes: bool
+) -> None:
     """Confirm and run the first node's setup, or only print it if `dry_run`. Back up keys to `copy`."""
+    is_new = not (survey.one("main") or is_restored(survey))
+    if yes and is_new and not (alerts.webhook or alerts.are_refused or _has_alerts(first)):
+        raise UsageError(
+            "without alerts, nobody learns that a service or its backups have failed; nothing was changed\n"
+            "pass --alert-webhook FILE with a webhook's URL, or --no-alerts\n"
+            "for email, pass --no-alerts, and run `gitmesh add alerts` afterwards"
+        )
     _print_plan(first, survey)
     for each in setup_warnings(first, survey):
         click.echo(f"note: {each}")
     if not (dry_run or yes):
         _confirm("Continue?")
-        copy = copy or (None if survey.one("main") or is_restored(survey) else _ask_backup_folder())
+        copy = copy or (_ask_backup_folder() if is_new else None)
     if survey.one("ufw") and not survey.is_node():
         rules = ufw_step(first.host, None if first.address else wireguard.PORT)
         if dry_run:
@@ -179,24 +218,39 @@ def _run_setup(first: FirstMachine, survey: Survey, copy: Path | None, dry_run: 
         # Do not wait: status reports other nodes as failed until they agree with the vault again.
         click.echo(f"\n{first.node} is restored. Other nodes may be reported as failed for a few pulls.")
         click.echo("next, in a few minutes: gitmesh status")
+        if alerts.webhook:
+            click.echo("its alerts are as in the backup; to change them: gitmesh add alerts")
         return
     _run_or_preview([wait_step(first)], dry_run)
     if not dry_run:
         _print_next_steps(first, copy)
-        _offer_alerts(first, can_ask=is_interactive() and not yes)
+        if alerts.webhook:
+            _add_alerts(first, "--yes", f"--secret=webhook={alerts.webhook}")
+        else:
+            _offer_alerts(first, can_ask=is_interactive() and not (yes or alerts.are_refused))
+
+
+def _has_alerts(first: FirstMachine) -> bool:
+    mesh = first.existing_mesh()
+    return mesh is not None and bool(
+        mesh.notify or any(each.source_module == ALERTS for each in mesh.assignments.values())
+    )
+
+
+def _add_alerts(first: FirstMachine, *options: str) -> None:
+    # Parsing also runs the options' callbacks, which `Context.invoke` would skip.
+    arguments = [ALERTS, "--repo", str(first.folder), *options]
+    with add.make_context("add", arguments, parent=click.get_current_context()) as context:
+        add.invoke(context)
 
 
 def _offer_alerts(first: FirstMachine, *, can_ask: bool) -> None:
     """Offer to run `gitmesh add alerts`. The mesh works without alerts, so a failure is only printed."""
-    mesh = first.existing_mesh()
-    if mesh is None or mesh.notify or any(each.source_module == ALERTS for each in mesh.assignments.values()):
+    if first.existing_mesh() is None or _has_alerts(first):
         return
     try:
         if can_ask and click.confirm("\nSet up alerts by webhook or email now?", default=True):
-            # Parsing also runs the options' callbacks, which `Context.invoke` would skip.
-            arguments = [ALERTS, "--repo", str(first.folder)]
-            with add.make_context("add", arguments, parent=click.get_current_context()) as context:
-                add.invoke(context)
+            _add_alerts(first)
             return
     except CommandError as error:
         print_error(error)

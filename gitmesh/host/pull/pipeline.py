@@ -32,16 +32,16 @@ from gitmesh.host.pull.glance import GLANCE_FILE, Remote, save_glance
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.new_logins import confirm_new_logins
 from gitmesh.host.pull.next_glance import check_providers, is_idle, next_glance, watched_files
-from gitmesh.host.pull.pull_result import BackupFindings, PullResult
+from gitmesh.host.pull.pull_result import BackupFindings, Notes, PullResult
 from gitmesh.host.pull.reporting.surroundings import Surroundings
 from gitmesh.host.pull.steps.admit import admit
 from gitmesh.host.pull.steps.apply import apply
-from gitmesh.host.pull.steps.fetch import FetchResult, fetch
+from gitmesh.host.pull.steps.fetch import FetchResult, fetch, last_accepted
 from gitmesh.host.pull.steps.fill import fill
 from gitmesh.host.pull.steps.hold import hold
 from gitmesh.host.pull.steps.provide import provide
 from gitmesh.host.pull.steps.report import StepResults, report, report_full_disk
-from gitmesh.host.pull.steps.verify import VerifyResult, verify
+from gitmesh.host.pull.steps.verify import VerifyResult, reopen, verify
 from gitmesh.host.pull.unfinished_work import update_watch
 from gitmesh.host.runtimes.podman.foreign_containers import list_local_containers
 from gitmesh.host.runtimes.podman.takeover import allow_takeover
@@ -202,7 +202,9 @@ def _prepare_next_pull(
 
 
 def _check_backups(node: LocalNode, verified: VerifyResult, work: StepResults | None) -> BackupFindings:
-    bundle = verified.current or verified.newest
+    bundle = verified.current
+    if bundle is None and verified.paused:  # it goes on saving what it runs, as its backup workers do
+        bundle = reopen(node, last_accepted(node).accepted, Notes(), older_root=True)
     if bundle is None or (bundle.declaration.backup is None and not node.root.exists(BACKUPS)):
         return BackupFindings()
     from gitmesh.host.pull.backups.backup_status import check_backups  # lazy: it loads the database drivers

@@ -81,7 +81,8 @@ def describe_loss(data: DataAtRisk) -> str:
     seconds = max(60, data.seconds)
     size, unit = next(each for each in _LOSS_UNITS if each[0] == 60 or -seconds % each[0] <= seconds / 4)
     amount = f"{math.ceil(seconds / size)} {unit}"
-    return f"about {amount}" if data.protection is Protection.CONTINUOUS else f"up to {amount}"
+    is_estimate = data.protection is Protection.CONTINUOUS and not data.reported
+    return f"about {amount}" if is_estimate else f"up to {amount}"
 
 
 def _loss_summary(risks: Iterable[DataAtRisk]) -> Iterator[str]:

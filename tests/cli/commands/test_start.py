@@ -328,3 +328,31 @@ def test_new_mesh_keeps_the_starter_applications(laptop: Laptop) -> None:
     subprocess.run(["sh", "-ec", "\n".join(commands[first + 1 : last + 1])], check=True)
     modules = {each.name for each in Path("example/modules").iterdir()}
     assert {"gitea", "miniflux", "umami", "vaultwarden"} <= modules
+
+
+@pytest.mark.parametrize(
+    "options",
+    [[], ["--alert-webhook=absent"], ["--alert-webhook={bad}"], ["--alert-webhook={good}", "--no-alerts"]],
+)
+def test_unattended_start_needs_an_alert_destination_or_a_refusal(laptop: Laptop, options: list[str]) -> None:
+    files = {"good": laptop.ssh / "good", "bad": laptop.ssh / "bad"}
+    files["good"].write_text("https://ntfy.example.org/topic\n")
+    files["bad"].write_text("ntfy.example.org\n")
+    refused = laptop.start("--yes", *(each.format(**files) for each in options))
+    assert refused.exit_code == 2 and "--alert-webhook" in refused.stderr and not list(Path().iterdir())
+
+
+@pytest.mark.parametrize(("is_refused", "code"), [(True, 0), (False, 1)])
+def test_start_fails_if_the_requested_alerts_do(
+    laptop: Laptop, monkeypatch: pytest.MonkeyPatch, is_refused: bool, code: int
+) -> None:
+    (file := laptop.ssh / "webhook").write_text("https://ntfy.example.org/topic\n")
+    laptop.init()
+    add_service = Mock(side_effect=CommandError("the test message was not delivered"))
+    monkeypatch.setattr("gitmesh.cli.commands.start.run_steps", Mock())
+    monkeypatch.setattr("gitmesh.cli.commands.add.add_service", add_service)
+    done = laptop.start("--yes", "--no-alerts" if is_refused else f"--alert-webhook={file}")
+    assert done.exit_code == code and add_service.called != is_refused, done.output
+    if not is_refused:
+        request = add_service.call_args.args[0]
+        assert (request.name, request.secrets["webhook"].text()) == ("alerts", file.read_text().strip())

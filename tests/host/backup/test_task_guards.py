@@ -1,5 +1,6 @@
 """What keeps a node's backup tasks from saving the wrong data, deleting good points or hiding a failure."""
 
+import json
 import shutil
 from unittest.mock import Mock
 
@@ -59,6 +60,25 @@ def test_failure_is_reported_without_secrets_until_a_backup_succeeds(site, monke
         site.world.pass_time(2 * DAY)
         assert (NOTES, Reason.BACKUP_OVERDUE) in problems(site)
     assert back_up(site).exit_code == 0 and NOTES not in dict(problems(site))
+
+
+def test_a_paused_node_makes_backups_and_fails_status_without_them(site, monkeypatch):
+    def failures():
+        causes = json.loads(site.run("status --format=json").stdout)["causes"]
+        return {(each["subject"], each["reason"]) for each in causes if each["severity"] == "failed"}
+
+    def pull_after(seconds):
+        monkeypatch.setattr("time.time", lambda: site.world.now)
+        return site.world.pull("athens", site.world.pass_time(seconds))
+
+    site.deploy("node pause athens --reason=freeze --until=2099-01-01", pull=["athens"])
+    before = max(site.points(NOTES))
+    assert pull_after(DAY).paused and max(site.points(NOTES)) > before
+    assert not {each for each in failures() if each[0] == NOTES}
+    site.world.pass_time(2 * DAY)  # it is switched off
+    assert (NOTES, Reason.BACKUP_OVERDUE) in failures()
+    monkeypatch.setattr(Repository, "backup", Mock(side_effect=BackupError("offline")))
+    assert pull_after(60).paused and (NOTES, Reason.BACKUP_OVERDUE) in failures()
 
 
 def test_a_new_point_with_an_older_ones_short_id_can_be_told_from_it(site, monkeypatch):

@@ -77,7 +77,7 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
     found.wake = node.now if running else next_task
     may_end_soon = any(node.now - job.state.last_run < _LONG_TASK_SECONDS for job in running)
     # A moved service's first backup reads all its data, which would slow the start of the others.
-    may_start = healthy is not None and not is_starting(node.root, healthy, node.now)
+    may_start = healthy is None or not is_starting(node.root, healthy, node.now)
     if may_start and not may_end_soon and startable_tasks(jobs, held, node.now):
         if has_systemd(node.root.path):
             try:

@@ -282,13 +282,13 @@ def merge_errors(
 
     An error is attached to the vault's assignment, to its assignment's existing condition, or to the node.
     Problems of `paused` assignments are omitted because their servers may be down on purpose. A second writer
-    to their data is still reported, so the operator knows before resuming.
+    to their data is still reported, so the operator knows before resuming, and so is a late backup.
     """
     kept = [
         each
         for each in found
         if each.condition.subject not in paused
-        or each.condition.reason in (Reason.ASSIGNMENT_PAUSED, Reason.APPLY_FAILED)
+        or each.condition.reason in (Reason.ASSIGNMENT_PAUSED, Reason.APPLY_FAILED, Reason.BACKUP_OVERDUE)
     ]
     # A failure to serve a paused consumer is still the provider's error.
     errors = [*errors, *(each.error for each in found if each.error and each.condition.subject in paused)]
