@@ -44,9 +44,13 @@ _URL_PASSWORD = re.compile(r"(?<=:)[^\s:/@]+(?=@)")
 _LONG_TOKEN = re.compile(r"[A-Za-z0-9+_=-]{20,}")
 _JSON_ESCAPE = re.compile(r'\\(?:u[0-9A-Fa-f]{4}|["/\\])')
 _VARIABLE = r"[A-Z]{1,15}[0-9]?(?:_[A-Z]{1,15}[0-9]?)*"
+_FIELD = r"(?:[A-Za-z][a-z]{0,14}(?:[_-][a-z]{1,15}|[A-Z][a-z]{1,14}){0,3}|[0-9]{1,3})"
+"""A name in a program, such as `unit_price` or `userId`. No generated credential looks like this."""
 _NOT_A_SECRET = re.compile(
     r"(?:missing|unknown|invalid) key: [a-z_.]+(?!\S)|revision identified by '\w+'"
     rf"""|KeyError: (?:key not found: )?["']{_VARIABLE}["'](?: \(KeyError\))?"""
+    rf"""|KeyError: (?:key not found: )?(?:["']{_FIELD}["']|:?{_FIELD})(?: \(KeyError\))?$""",
+    re.MULTILINE,
 )
 """Errors that would pass for credentials in a configuration file."""
 _KEY_LINE = re.compile(r"^\s*[A-Za-z0-9+/]{60,}={0,2}\s*$")

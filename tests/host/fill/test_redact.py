@@ -54,6 +54,12 @@ def test_escapes_stay_unless_they_hide_a_secret():
         "cannot resolve shop-worker-2-production",
         "KeyError: 'OAUTH2_CLIENT_SECRET'",
         "KeyError: 'SMTP_URL'",
+        "KeyError: price",
+        "KeyError: 'price'",
+        "KeyError: 'unit_price'",
+        "KeyError: 'userId'",
+        "KeyError: 0",
+        "KeyError: key not found: :price",
         'key not found: "AWS_S3_BUCKET_NAME_V2" (KeyError)',
         'KeyError: key not found: "OAUTH2_CLIENT_SECRET" (KeyError)',
     ],
@@ -102,6 +108,17 @@ def test_random_tokens_are_masked(alphabet, template):
     tokens = [each for each in random_secrets(alphabet, 20, 200) if set(each) & set(string.digits)]
     masked = "\n".join(redact_lines(map(template.format, tokens), []))
     assert [each for each in tokens if each in masked] == []
+
+
+@pytest.mark.parametrize(
+    "line", ["KeyError: hunter2", "KeyError: 'qzvk wmtr xbnd'", "KeyError: 'aXkQzPwLmN'"]
+)
+def test_key_that_is_no_name_is_masked(line):
+    assert MASK in redact_lines([line], [])[0]
+
+
+def test_known_secret_is_masked_although_it_looks_like_a_name():
+    assert "swordfish" not in redact_lines(["KeyError: 'swordfish'"], [Secret("swordfish")])[0]
 
 
 @contextmanager
