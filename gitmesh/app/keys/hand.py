@@ -41,6 +41,10 @@ class MarkedSecretError(RefusedError):
     """A one-line secret starts with a byte order mark, which no way of delivering it would remove."""
 
 
+class OversizedSecretError(RefusedError):
+    """A secret is too large for git, however it is delivered."""
+
+
 def hand_secret(
     checkout: Checkout,
     name: str,
@@ -184,8 +188,9 @@ def read_secret(stream: IO[bytes]) -> Secret:
     """Read a secret from `stream`. Raise RefusedError if it is too large to store in git."""
     raw = stream.read(_MAX_VALUE_BYTES + 1)
     if len(raw) > _MAX_VALUE_BYTES:
-        raise RefusedError(
-            f"the value is longer than {_MAX_VALUE_BYTES >> 10} KiB, the limit for a secret stored in git"
+        raise OversizedSecretError(
+            f"the value is longer than {_MAX_VALUE_BYTES >> 10} KiB, the limit for a secret stored in git\n"
+            "encrypt the file and supply only its key, or put it on the node and mount it with `host: access`"
         )
     return Secret(raw)
 
@@ -291,7 +296,7 @@ def _encrypt(name: str, value: Secret, to: tuple[str, ...]) -> bytes:
     except SopsEncryptError as error:
         raise CommandError(str(error)) from None
     if len(blob) > DOCUMENT_LIMIT:
-        raise RefusedError(
+        raise OversizedSecretError(
             f"the encrypted value is larger than the file size limit of {DOCUMENT_LIMIT >> 10} KiB"
         )
     return blob

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.edits.save_edits import MeshEdit
 from gitmesh.app.errors import RefusedError, UsageError
-from gitmesh.app.keys.hand import MarkedSecretError, hand_secret
+from gitmesh.app.keys.hand import MarkedSecretError, OversizedSecretError, hand_secret
 from gitmesh.app.workspace.arguments import check_setting_key, require_module
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.container_settings import MANY_LINES, setting_key
@@ -58,7 +58,8 @@ def set_secret_variable(
     try:
         return supply({"secret": name})  # the prompt comes last, so the number of lines is not known yet
     except RefusedError as refused:
-        if parsed is None or key.endswith("_FILE") or isinstance(refused, MarkedSecretError):
+        is_unusable = isinstance(refused, MarkedSecretError | OversizedSecretError)
+        if parsed is None or key.endswith("_FILE") or is_unusable:
             raise
         text = entered[0].reveal().decode(errors="replace") if entered else ""
         if not fits_multiline_variable(parsed.name, text):

@@ -238,7 +238,8 @@ def run(
             kind = "fallback" if point.get("fallback") else "restore"
             _print([f"{each['name']}: saved {kind} point {point['id']} ({format_size(point['size'])})"])
         else:
-            _log(f"error: {each['name']}: {each['error']}")
+            for line in f"error: {each['name']}: {each['error']}".replace("\n", "\n  ").split("\n"):
+                _log(line)
     if any(codes) or any("error" in each for each in results):
         sys.exit(1)
 
