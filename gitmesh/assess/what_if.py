@@ -97,6 +97,11 @@ class Loss(Struct, frozen=True):
     """The nodes whose removal is moving their services to this one."""
 
     @property
+    def has_all_secrets(self) -> bool:
+        """Return whether the node has both the vault's store and its copy in git."""
+        return _VAULT in self.seats and _GIT in self.seats
+
+    @property
     def is_removable(self) -> bool:
         return self.is_restorable and bool(self.stop or self.copies or self.is_source)
 

@@ -58,7 +58,8 @@ def what_if(node: str | None, repo: Path | None, credentials: Path | None, form:
         return
     loss = published.losses([node], uses, stopped)[node]
     loss = replace(loss, kept=[*loss.kept, *private_queues(declared[node].assignments)])
-    click.echo(
-        json.dumps(as_json(loss) | document) + "\n" if form == "json" else render(loss, sites, risks),
-        nl=False,
-    )
+    has_storage = any(each.backup and each.backup.settings.url for each in declared.values())
+    if form == "json":
+        click.echo(json.dumps(as_json(loss) | document | {"remote-storage": has_storage}))
+    else:
+        click.echo(render(loss, sites, risks, has_storage=has_storage), nl=False)

@@ -39,7 +39,13 @@ def _lost_writes(risks: Sequence[DataAtRisk]) -> Iterator[str]:
         yield f"{id_} first returns to a restore point, to match its files; you can then advance its database"
 
 
-def render(loss: Loss, sites: Sequence[SiteExposure] = (), risks: Sequence[DataAtRisk] = ()) -> str:
+def render(
+    loss: Loss,
+    sites: Sequence[SiteExposure] = (),
+    risks: Sequence[DataAtRisk] = (),
+    *,
+    has_storage: bool = True,
+) -> str:
     """Render the effects, the `sites` after the loss, and the recovery steps as plain text."""
     target = "a node of your choice" if loss.to == "NODE" else loss.to
     takeover = f"to move its services to {target}"
@@ -73,10 +79,21 @@ def render(loss: Loss, sites: Sequence[SiteExposure] = (), risks: Sequence[DataA
         f"or {second}": second_steps,
         f"or, while {loss.node} still runs, to move its services with all their data": planned,
     }
-    lines = [f"without {loss.node}:" if loss.running else f"without {loss.node}, no services stop"]
+    lines = [] if has_storage else list(_permanent_loss(loss))
+    lines += [f"without {loss.node}:" if loss.running else f"without {loss.node}, no services stop"]
     for title, entries in parts.items():
         lines += ["", f"{title}:", *(f"  {each}" for each in entries)] if entries else []
     return "\n".join(map(safe, lines)) + "\n"
+
+
+def _permanent_loss(loss: Loss) -> Iterator[str]:
+    """Yield the opening for a mesh without remote storage. Copies on the node's own disk are lost with it."""
+    if loss.kept:
+        what = "its data and all secrets" if loss.has_all_secrets else "its data"
+        yield f"no backup leaves {loss.node}, so {what} would be lost permanently"
+        yield "  to prevent that: gitmesh backup enable URL"
+        yield "  until then, the steps below that need a backup work only with one of your own"
+        yield ""
 
 
 def as_json(loss: Loss) -> Json:

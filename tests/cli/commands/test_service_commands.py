@@ -267,6 +267,12 @@ def test_what_if_lists_git_repository_for_backup() -> None:
     assert f"(recoverable only from a backup):\n  {holder}.repo" in text and "restore-the-first-node" in text
 
 
+def test_what_if_begins_with_the_loss_of_everything_without_remote_storage(world: World) -> None:
+    assert what_if(world, "athens")["remote-storage"] is False
+    opening = gitmesh("what-if", "athens", "--repo", world.mesh).stdout.partition("\n\n")[0]
+    assert "gitmesh backup enable URL" in opening
+
+
 def test_what_if_works_without_origin(world: World) -> None:
     before = what_if(world, "delphi")
     git(world.mesh, "fetch", "-q")
