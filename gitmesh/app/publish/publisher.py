@@ -37,6 +37,15 @@ _ON_BRANCH = "this change is only on the branch {}; to open its pull request, ru
 _PUSH_ATTEMPTS = 5
 _PROTECTED = compile_phrases("protected branch(?:es)?", "(?:pull|merge) requests?", "error: GH0(?:06|13)")
 """Matches a push to a protected branch being rejected by GitHub, GitLab, Gitea or Forgejo."""
+_HOST_IS_FULL = re.compile(
+    r"remote: .*(?:No space left on device|Disk quota exceeded)|unable to create temporary object directory"
+)
+_FULL_HOST_ADVICE = (
+    "the git host's disk seems to be full, so no change can be pushed, not even a purge\n"
+    "on that machine, stop what is filling it, and run: "
+    "sudo journalctl --vacuum-size=20M; sudo apt-get clean\n"
+    "then run the command again; for more ways to free space, see `gitmesh explain disk-full`"
+)
 _PUSH_LINK = re.compile(r"^remote: +(https?://\S+/(?:pulls?|compare|merge_requests)/\S+)", re.MULTILINE)
 
 
@@ -288,6 +297,8 @@ def _push(clone: OperatorClone, commit: str, branch: str) -> str | None:
         error = _OvertakenError if "(fetch first)" in done.stderr else PushFailedError
         error = _ProtectedError if _PROTECTED.search(done.stderr) else error
         advice = "fix the problem, then run the command again"
+        if _HOST_IS_FULL.search(done.stderr):
+            advice = _FULL_HOST_ADVICE
         raise error(f"the push to origin failed:\n{format_git_output(done)}\n{advice}")
     return next(iter(_PUSH_LINK.findall(done.stderr)), None)
 
