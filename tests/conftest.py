@@ -203,6 +203,8 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 
 # --- Environment and shared meshes ---
 
+_CLOCK_SKEW = "gitmesh.assess.report_summary.CLOCK_SKEW_SECONDS"
+
 
 @pytest.fixture(scope="session", autouse=True)
 def _home_of_its_own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
@@ -220,6 +222,24 @@ def _home_of_its_own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]
         for name, value in _settings(home, settings).items():
             patch.setenv(name, value)
         yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _nodes_may_run_ahead() -> Iterator[None]:
+    """Accept reports from the future, because `World` advances the nodes' time and not the operator's.
+
+    The tests of wrong clocks undo this with the fixture `checked_clocks`.
+    """
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(_CLOCK_SKEW, float("inf"))
+        yield
+
+
+@pytest.fixture
+def checked_clocks(monkeypatch: pytest.MonkeyPatch) -> None:
+    from gitmesh.core.model.heartbeat import CLOCK_SKEW_SECONDS
+
+    monkeypatch.setattr(_CLOCK_SKEW, CLOCK_SKEW_SECONDS)
 
 
 def _must_unset(name: str) -> bool:

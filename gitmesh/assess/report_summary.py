@@ -29,7 +29,7 @@ from gitmesh.assess.status import (
 from gitmesh.core.data.orphans import describe_orphan, moved_to, purge_warning
 from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
-from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
+from gitmesh.core.model.heartbeat import CLOCK_SKEW_SECONDS, SILENT_AFTER_SECONDS
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.node_warning import BACKUP_LATE_SECONDS
 from gitmesh.core.model.paths import contains_any_path
@@ -39,7 +39,10 @@ from gitmesh.text.wording import in_utc, short_time
 from gitmesh.trust.documents import NodeState, Report, ReportedPause, Slice, with_purge_command
 from gitmesh.trust.moved_away import may_run
 
-_MAX_CLOCK_SKEW_SECONDS = 86_400
+
+def is_postdated(report: Report, now: int) -> bool:
+    """Return whether the report is dated in the future, so that its age is unknown."""
+    return report.issued > now + CLOCK_SKEW_SECONDS
 
 
 def read_report(
@@ -51,10 +54,12 @@ def read_report(
     now: int,
     notes: Iterable[str] = (),
     is_excused: bool = False,
+    was_postdated: bool = False,
 ) -> NodeStatus:
     """Return a node's status at `now` from its report, its `approved` slice and any extra `notes`.
 
     If the node `is_excused` from later deployments, it may still report on assignments that those removed.
+    A report that `was_postdated` at an earlier reading is older than its date says.
     """
     is_current = report.applied is not None and report.applied.sha256 == approved.declaration_sha256
     vault = record.holders.get("mesh-vault", "")
@@ -64,7 +69,7 @@ def read_report(
         if id_ in assignments and states.setdefault(id_, state) == state:
             why.setdefault(id_, []).append(text)
     blocked = blocked_remarks(report, assignments, record)
-    remarks, notes = group_remarks([*_remarks(report, record, now), *blocked, *notes], assignments)
+    remarks, notes = group_remarks([*_remarks(report, record), *blocked, *notes], assignments)
     conditions = _trusted_conditions(
         conditions_of(report, vault),
         report.node,
@@ -109,6 +114,13 @@ def read_report(
         ongoing = [pause_condition(node.node, pause), *_moves_blocked_by_pause(report, assignments, record)]
         ongoing += _backup_problems_in_pause(node, now)
         return replace(_with_uniform_state(node, PAUSED), paused=describe_pause(pause), conditions=ongoing)
+    if was_postdated or is_postdated(report, now):
+        message = (
+            f"may be down: its last report was postdated to {in_utc(report.issued)}, "
+            "so its clock or the local clock is wrong"
+        )
+        silent = Condition(node.node, Reason.NODE_SILENT, message, Severity.FAILED)
+        return replace(_with_uniform_state(node, STALE, f"its node {message}"), conditions=[silent])
     if now - report.issued > SILENT_AFTER_SECONDS:
         message = f"has not reported since {short_time(report.issued, now)}"
         silent = Condition(node.node, Reason.NODE_SILENT, message, Severity.FAILED, report.issued)
@@ -241,11 +253,9 @@ def with_provider_reports(nodes: Sequence[NodeStatus]) -> list[NodeStatus]:
     return list(found.values())
 
 
-def _remarks(report: Report, record: Record, now: int) -> Iterator[str]:
+def _remarks(report: Report, record: Record) -> Iterator[str]:
     """Yield a node's remarks, each prefixed with its assignment if it has one."""
     yield from map(with_purge_command, remarks_of(report))
-    if report.issued > now + _MAX_CLOCK_SKEW_SECONDS:
-        yield f"the report is dated {in_utc(report.issued)}, so the node's clock or the local clock is wrong"
     yield from _orphan_remarks(report, record)
 
 

@@ -137,10 +137,11 @@ def test_directory_in_use_is_not_reported_as_orphan() -> None:
 
 
 @pytest.mark.rule("G10", "S7")
-def test_future_report_warns_about_clocks() -> None:
-    assert read(replace(REPORT, issued=NOW + 60)).notes == []
-    (said,) = read(replace(REPORT, issued=NOW + 400 * 86_400)).notes
-    assert said.startswith("the report is dated 20") and said.endswith("or the local clock is wrong")
+@pytest.mark.usefixtures("checked_clocks")
+def test_report_from_the_future_shows_no_health() -> None:
+    assert not read(replace(REPORT, issued=NOW + 60)).silent
+    ahead = read(replace(REPORT, issued=NOW + 600))
+    assert ahead.silent and ahead.assignments == {APP: "stale"}
 
 
 @pytest.mark.rule("G10")

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.status.missed_deploys import unanswered_since
 from gitmesh.app.status.missing_inputs import find_missing_inputs
+from gitmesh.app.status.postdated_reports import was_postdated
 from gitmesh.app.status.published import PublishedMesh
 from gitmesh.assess.callers import with_caller_results
 from gitmesh.assess.confirmations import only_declared_revisions, with_secret_conditions
@@ -22,11 +23,11 @@ from gitmesh.assess.report_summary import (
     with_neighbour_reports,
     with_provider_reports,
 )
-from gitmesh.assess.status import FAILED, RETIRED, REVOKED, UNKNOWN, NodeStatus
+from gitmesh.assess.status import FAILED, RETIRED, REVOKED, UNKNOWN, NodeStatus, format_age
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.confirmation import Confirmations
 from gitmesh.core.model.declaration_outline import DeclarationOutline
-from gitmesh.core.model.heartbeat import is_staggered
+from gitmesh.core.model.heartbeat import CLOCK_SKEW_SECONDS, is_staggered
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.replicas import all_copies
@@ -201,10 +202,12 @@ def _reported_status(
             now=now,
             notes=baseline.notes,
             is_excused=is_recent_enough and runs_another,
+            was_postdated=was_postdated(report, published),
         ),
         alarm=alarm and f"the node {alarm}",
         unchanged=(staggered or is_recent_enough) and same and report.deploy_seq < head.deploy.seq,
     )
+    node = _with_clock_lag(node, report, head)
     if is_old_format(head.deploy.formats):  # the vault confirms no secrets, so no revision is confirmed
         node = replace(node, confirmed=None)
     if runs_another and node.confirmed:
@@ -223,6 +226,19 @@ def _reported_status(
         since = unanswered_since(head.deploy, report, published.history, staggered=staggered)
         behind = escalate_overdue(Condition(node.node, Reason.AWAITS_PULL, message, since=since), now)
     return replace(node, conditions=[*node.conditions, behind])
+
+
+def _with_clock_lag(node: NodeStatus, report: Report, head: Head) -> NodeStatus:
+    """Say so if the report is older than the deployment that it confirms, which can make it seem overdue."""
+    lag = head.deploy.issued - report.issued
+    if report.deploy_sha256 != head.deploy_sha256 or lag <= CLOCK_SKEW_SECONDS:
+        return node
+    why = f"its clock is at least {format_age(lag)} behind the controller's"
+    conditions = [
+        replace(each, message=f"{each.message}, but {why}") if each.reason is Reason.NODE_SILENT else each
+        for each in node.conditions
+    ]
+    return replace(node, conditions=conditions, notes=[*node.notes, f"{why}; correct the one that is wrong"])
 
 
 def _with_current_revisions(node: NodeStatus, published: PublishedMesh, *, may_count: bool) -> NodeStatus:

@@ -22,6 +22,7 @@ from gitmesh.app.workspace.local_git import (
     clone_origin_url,
     git_output,
     has_uncommitted,
+    state_folder,
 )
 from gitmesh.app.workspace.origin import moved_origin_error, operator_access
 from gitmesh.core.model import size_limits
@@ -78,6 +79,11 @@ class PublishedMesh(Struct, frozen=True, dict=True):
     history: HistoryReader | None = None
     recent_enough: Collection[str] = ()
     """The nodes that count as up to date, because their earlier deployment has the change in question."""
+
+    @cached_property
+    def state_folder(self) -> Path | None:
+        git = self.checkout.folder / ".git"  # which saves a process, except in a worktree
+        return git / "gitmesh" if git.is_dir() else state_folder(self.checkout.folder)
 
     def slice(self, node: str) -> Slice | None:
         """Return the node's approved slice, or None if the approval does not include the node."""

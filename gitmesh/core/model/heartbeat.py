@@ -12,6 +12,8 @@ HEARTBEAT_SECONDS = 3600
 """The interval between unchanged reports. Each report is a push, and forges limit pushes."""
 SILENT_AFTER_SECONDS = HEARTBEAT_SECONDS + 20 * 60
 """The time after which a node counts as not reporting. A pull may take 15 minutes."""
+CLOCK_SKEW_SECONDS = 300
+"""How much the clocks of two machines may differ before one of them counts as wrong."""
 _MAX_PUSHES_PER_MINUTE = 6
 POLL_INTERVAL = "poll-interval"
 DEFAULT_POLL_INTERVAL = "5s"

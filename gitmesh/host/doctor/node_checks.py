@@ -77,7 +77,7 @@ def check_keys(context: DoctorContext) -> Iterator[Finding]:
 
 
 def check_clock(context: DoctorContext) -> Iterator[Finding]:
-    """Check that the clock is not behind the last deploy. A fast clock shows up as early expiry."""
+    """Check that the clock is not behind the last deploy. Only another machine can tell if it is ahead."""
     accepted = context.accepted()
     if "deploy.json" not in accepted:
         yield ok("clock", "there is no accepted deploy to compare the clock with yet")
@@ -86,7 +86,9 @@ def check_clock(context: DoctorContext) -> Iterator[Finding]:
     if why := clock_behind_message(context.now, int(issued)):
         yield problem_finding("clock", why, "sudo timedatectl set-ntp true")
     else:
-        yield ok("clock", "the clock is not behind the last accepted deploy")
+        yield ok(
+            "clock", "the clock is not behind the last accepted deploy; `gitmesh status` tells if it is ahead"
+        )
 
 
 def check_disk(context: DoctorContext) -> Iterator[Finding]:

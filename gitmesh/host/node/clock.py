@@ -7,17 +7,16 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-MAX_LAG_SECONDS = 86_400
-"""The tolerated lag behind the newest document, because the signer's clock is not exact either."""
+from gitmesh.core.model.heartbeat import CLOCK_SKEW_SECONDS
 
 
 def clock_behind_message(now: int, newest: int) -> str | None:
     """Return a warning if `now` is well before the `newest` signature (Unix times), otherwise None."""
-    if now >= newest - MAX_LAG_SECONDS:
+    if now >= newest - CLOCK_SKEW_SECONDS:
         return None
     return (
-        f"{_describe_clock(now)}, which is before the last accepted deploy was signed; "
-        "correct the clock if it is wrong"
+        f"{_describe_clock(now)}, and is behind the last accepted deploy, which was signed at "
+        f"{format_utc(newest)}; correct this clock, or else the controller's"
     )
 
 

@@ -113,7 +113,7 @@ def test_unreachable_origin_is_reported(world: World) -> None:
 
 
 def test_a_clock_that_is_behind(world: World) -> None:
-    found = problems(doctor(world, now=world.now - 30 * DAY))
+    found = problems(doctor(world, now=world.now - 600))
     assert list(found) == ["clock"]
     assert found["clock"].endswith("timedatectl set-ntp true")
 
