@@ -48,9 +48,11 @@ def node_running(status: MeshStatus, id_: str) -> NodeStatus | None:
 
 
 def known_outcomes(status: MeshStatus | None, kept: KeptOutcomes, id_: str) -> list[ConfigOutcome]:
-    """Return the assignment's kept outcomes, followed by its reported ones, which may be newer."""
+    """Return the assignment's reported outcomes, after the kept ones that its node no longer reports."""
     node = node_running(status, id_) if status else None
-    return [*kept.get(id_, ()), *(node.outcomes.get(id_, ()) if node else ())]
+    reported = node.outcomes.get(id_, ()) if node else ()
+    versions = {each.first for each in reported}
+    return [*(each for each in kept.get(id_, ()) if each.first not in versions), *reported]
 
 
 def change_failure(status: MeshStatus, node: NodeStatus, id_: str) -> Reason | None:

@@ -8,9 +8,9 @@ from contextlib import suppress
 from msgspec import DecodeError, Struct, json
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import can_read, format_of
+from gitmesh.core.model.format_versions import awaits_upgrade, can_read, format_of
 from gitmesh.core.model.ids import node_of
-from gitmesh.core.model.service_outcomes import MAX_OUTCOMES, ConfigResult
+from gitmesh.core.model.service_outcomes import MAX_OUTCOMES, ConfigOutcome, ConfigResult
 from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.repo.git.kept_outcomes import outcome_line
 from gitmesh.repo.git.lazy_files import entries_of
@@ -99,13 +99,19 @@ def departing_outcomes(origin: Origin, remote_state: RemoteState, files: Mapping
         for report in fetch_verified_reports(origin, remote_state, head, nodes) if nodes else ():
             # Only names from the record reach the commit, because a stolen node can report any text.
             lines += (
-                outcome_line(id_, replace(each, last=min(each.last, head.approval.seq)))
+                outcome_line(id_, _as_kept(each, head.approval.seq, mesh.gitmesh))
                 for id_, outcomes in sorted((report.outcomes or {}).items())
                 if id_ in leaving and node_of(id_) == report.node
                 for each in outcomes[-MAX_OUTCOMES:]
                 if each.result is not ConfigResult.UNKNOWN and each.first <= head.approval.seq
             )
     return lines
+
+
+def _as_kept(outcome: ConfigOutcome, approval: int, release: str | None) -> ConfigOutcome:
+    """The previous release would skip a line that names the secrets."""
+    with_secrets = None if awaits_upgrade(release) else outcome.with_secrets
+    return replace(outcome, last=min(outcome.last, approval), with_secrets=with_secrets)
 
 
 def active_nodes(remote_state: RemoteState) -> list[str]:
