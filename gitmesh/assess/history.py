@@ -147,17 +147,30 @@ def with_outcomes(
     for entry in listed:
         has_run = entry.event is not HistoryEvent.REMOVED and not entry.is_stopped
         result = _with_outcome(entry, status, kept, by_service[entry.service]) if has_run else entry
-        judged.append(_with_certificates(result, status) if status and result.is_healthy else result)
+        if status and result.is_healthy:
+            result = _with_certificates(result, status, by_service[entry.service])
+        judged.append(result)
     return judged
 
 
-def _with_certificates(entry: HistoryEntry, status: MeshStatus) -> HistoryEntry:
-    """Withdraw `healthy` if an edge lacked a certificate for the service during the entry."""
-    for node in status.nodes:
-        for each in node.uncertified.get(entry.service, ()):
-            if each.last >= entry.approval and (entry.until is None or each.first < entry.until):
-                return replace(entry, result=each.result, reason=each.reason)
-    return entry
+def _with_certificates(
+    entry: HistoryEntry, status: MeshStatus, history: Sequence[HistoryEntry]
+) -> HistoryEntry:
+    """Withdraw `healthy` if an edge lacked a certificate for the entry's host names.
+
+    An edge may have skipped the entry's approvals, so a lack during any entry with the same names counts.
+    """
+    periods = [each for node in status.nodes for each in node.uncertified.get(entry.service, ())]
+    if own := next((each for each in periods if _overlaps(each, entry)), None):
+        return replace(entry, result=own.result, reason=own.reason)
+    hosts = _span_of(RevisionPart.HOSTS, entry, history)
+    alike = (each for each in history if hosts.since <= each.approval < hosts.until)
+    is_doubtful = any(_overlaps(period, each) for each in alike for period in periods)
+    return replace(entry, result=ConfigResult.UNKNOWN) if is_doubtful else entry
+
+
+def _overlaps(period: ConfigOutcome, entry: HistoryEntry) -> bool:
+    return period.last >= entry.approval and (entry.until is None or period.first < entry.until)
 
 
 def _with_outcome(
