@@ -57,8 +57,9 @@ def states_by_name(status: MeshStatus, causes: Iterable[Cause], down: Collection
                 problems.setdefault(name, cause.condition.severity.value)
     states = {}
     for node in status.nodes:
+        untried = {each.subject: WAITING for each in node.conditions if each.reason is Reason.AWAITS_CALLER}
         for id_, reported in node.assignments.items():
-            states[id_] = _service_state(reported, problems.get(id_, ""))
+            states[id_] = _service_state(reported, problems.get(id_) or untried.get(id_, ""))
         services = {states[id_] for id_ in node.assignments}
         states[node.node] = _node_state(node, problems.get(node.node, ""), services, status.seq)
     return states

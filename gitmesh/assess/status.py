@@ -26,6 +26,7 @@ from gitmesh.core.model.node_warning import NodeWarning
 from gitmesh.core.model.restarts import Ending, RestartTally
 from gitmesh.core.model.rotation import AWAITED_ACTIONS, Phase
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
+from gitmesh.core.model.trait import Trait
 from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.core.model.wal import LogStatus
 from gitmesh.text.wording import in_utc
@@ -348,7 +349,7 @@ class MeshStatus(Struct, frozen=True):
             and not node.note
             and not node.alarm
             and set(node.assignments.values()) <= {APPLIED}
-            and all(each.reason is not Reason.SITE_FAILING for each in node.conditions)
+            and not any(each.reason.has(Trait.UNANSWERED) for each in node.conditions)
             for node in self.nodes
             if node.note not in (REVOKED, RETIRED) or node.assignments
         )

@@ -20,14 +20,13 @@ from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import repository, tag_of
 from gitmesh.core.model.mesh import Assignment
+from gitmesh.core.model.trait import Trait
 from gitmesh.images.update import ImageLine, copy_image
 from gitmesh.text.safe import safe
 from gitmesh.trust.canonical import digest
 from gitmesh.trust.declaration_bytes import read_declaration_index
 from gitmesh.trust.documents import Report
 from gitmesh.trust.errors import VerificationError
-
-_UNANSWERED = (Reason.SITE_FAILING, Reason.BREAKS_CALLER, Reason.AWAITS_CALLER, Reason.AWAITS_CERTIFICATE)
 
 
 def select_for_promotion(
@@ -99,7 +98,7 @@ def _healthy_images(published: PublishedMesh, source: Assignment) -> dict[str, s
 def _require_answers(published: PublishedMesh, id_: str) -> None:
     """Refuse a version that passes its health check, but is not known to serve visitors and callers."""
     nodes = node_statuses(published, published.outlines())
-    conditions = (each for node in nodes for each in node.conditions if each.reason in _UNANSWERED)
+    conditions = (each for node in nodes for each in node.conditions if each.reason.has(Trait.UNANSWERED))
     for each in conditions:
         if (each.on if each.reason is Reason.AWAITS_CERTIFICATE else each.subject) == id_:
             problem = safe(f"{each.subject} {each.message}")

@@ -131,10 +131,13 @@ def with_response(watch: PageWatch, response: PageResponse, approval: int, now: 
 
 
 def with_called_versions(watch: PageWatch, versions: Mapping[str, int], approval: int, now: int) -> PageWatch:
-    """Judge the `versions` of the called copies, which ran before the page's last request. 0 is unknown."""
+    """Judge the `versions` of the called copies, which ran before the page's last request.
+
+    0 stands for a copy that is stopped or has announced no version.
+    """
     calls = {}
     for id_, version in versions.items():
-        call = _with_late_repair(watch.calls.get(id_, CallWatch(CallResult(), 0)), version)
+        call = _with_late_repair(watch.calls.get(id_, CallWatch(CallResult(), 0)), version or approval)
         if watch.failure is None:
             calls[id_] = _after_success(call, version, approval)
         elif id_ in watch.calls:  # a page that has never worked with a service shows nothing about it
@@ -143,7 +146,7 @@ def with_called_versions(watch: PageWatch, versions: Mapping[str, int], approval
 
 
 def _with_late_repair(call: CallWatch, version: int) -> CallWatch:
-    """Blame the cleared version again if its successor may have served before it was announced."""
+    """Blame the cleared version again if its successor or its stop may have preceded the announcement."""
     if not 0 < call.cleared < version <= call.cleared_in:
         return call
     result = replace(call.result, broken=(*call.result.broken, call.cleared))

@@ -51,6 +51,8 @@ class Trait(Flag):
     """The new version has not started, and whatever ran before is untouched."""
     STILL_RUNS = auto()
     """It casts no doubt on the service's own containers."""
+    UNANSWERED = auto()
+    """The service runs, but is not known to serve its visitors and callers."""
     FAILS_CONSUMERS = auto()
     """The assignment may be unable to serve its consumers."""
     SPARES_SITES = auto()

@@ -73,10 +73,13 @@ def watch_pages(
     # A service that is starting may still come up, so it tells nothing about those that it calls.
     starting = summary.starting.keys() - summary.serving
     due = sorted((specs.keys() & summary.versions.keys()) - starting - {*exempt, *summary.paused})
+    # A stop on this node is announced only after the requests.
+    stopped = dict.fromkeys(bundle.declaration.assignments.keys() - specs.keys(), 0)
+    running = {**bundle.called_versions, **stopped}
 
     def watch(id_: str) -> PageWatch:
         version = summary.versions[id_]
-        called = {each: bundle.called_versions.get(each, 0) for each in specs[id_].called}
+        called = {each: running.get(each, 0) for each in specs[id_].called}
         last = after.get(id_, PageWatch()).for_version(f"{version.digest} {_page_names(version)}")
         response: PageResponse | None = _DOWN
         if id_ in summary.serving:

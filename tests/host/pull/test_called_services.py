@@ -183,6 +183,7 @@ def test_a_paused_caller_confirms_nothing_and_a_stopped_one_is_not_awaited(team)
     team.world.edit("nodes/athens.yaml", ["state"], {"paused": {"reason": "test", "until": "2099-01-01"}})
     team.release(api="second")
     assert team.verdict() != "done"
+    assert Overview.of(collect_status(team.world.mesh)).states[team.api] == "waiting"
 
     team.world.edit("nodes/athens.yaml", ["state"], "active")
     team.world.edit("assignments/athens/shop.yaml", ["stopped"], True)
@@ -214,6 +215,17 @@ def test_a_stopped_caller_keeps_its_results_and_judges_what_it_resumes_with(team
     team.pull()
     team.pull(60)
     assert team.verdict() == "failed"
+
+
+@pytest.mark.parametrize("team", ["sparta", "athens"], indirect=True)
+@pytest.mark.parametrize("is_announced_late", [False, True])
+def test_a_page_that_works_after_a_stop_does_not_clear_the_version(team, is_announced_late):
+    team.release(api="bad")
+    team.world.edit(f"assignments/{team.api.partition('@')[2]}/api.yaml", ["stopped"], True)
+    team.deploy()
+    del team.running["api"]
+    team.pull(nodes=["athens"] * is_announced_late + ["sparta", "athens"])
+    assert team.history("api") == ["stopped", "failed", "healthy"]
 
 
 def test_only_a_declared_caller_can_fail_a_service(team, monkeypatch):

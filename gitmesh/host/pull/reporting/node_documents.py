@@ -102,7 +102,9 @@ def outgoing_documents(
         for to in spec.caller_nodes:
             last = (outbox.last_sent(f"{mailbox_ref('answers', node)}/{to}").said or {}).get(id_, {})
             version = result.running_versions.get(id_) or last.get(RUNNING_VERSION, {}).get("approval", 0)
-            by_node.setdefault(to, {}).setdefault(id_, {})[RUNNING_VERSION] = {"approval": version}
+            # A page that works without the service shows nothing about its last version.
+            running = 0 if spec.stopped else version
+            by_node.setdefault(to, {}).setdefault(id_, {})[RUNNING_VERSION] = {"approval": running}
     for to, answers in by_node.items():
         contents[f"{mailbox_ref('answers', node)}/{to}"] = answers
     contents[mailbox_ref("report", node)] = _report_content(newest, bundle, result, outbox)
