@@ -25,6 +25,7 @@ from gitmesh.app.workspace.git_advice import REBASE, local_rewrite_error, pull_c
 from gitmesh.app.workspace.local_git import committed_bytes
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
+from gitmesh.repo.git.log import untracked_paths
 from gitmesh.repo.yaml.document import read
 
 _WITHOUT_HOOKS = ("-c", f"core.hooksPath={os.devnull}")
@@ -120,7 +121,7 @@ class Scratch(Struct):
         if is_void and deploys_alike(folder, self.start, drafted) is False:
             commits = self._describe_commits(upstream, ())
             message = f"nothing was pushed, because the edit has no effect after these commits:\n{commits}"
-            raise CompetingEditError(message, REBASE)
+            raise CompetingEditError(message, self._rebase_command(upstream))
 
     def _merge_conflicts_by_key(self) -> bool:
         """Rewrite the conflicting files if no key was edited on both sides, and return whether it did."""
@@ -141,7 +142,13 @@ class Scratch(Struct):
     def _competing_edit_error(self, upstream: str, paths: list[str]) -> CompetingEditError:
         commits = self._describe_commits(upstream, paths)
         message = f"nothing was pushed, because another commit changed {', '.join(paths)} first:\n{commits}"
-        return CompetingEditError(message, REBASE)
+        return CompetingEditError(message, self._rebase_command(upstream))
+
+    def _rebase_command(self, upstream: str) -> str:
+        """Git stashes no untracked files, and refuses to overwrite them."""
+        incoming = self.clone.changed_paths(self.start, upstream) & self.clone.uncommitted()
+        new = untracked_paths(self.clone.folder, incoming)
+        return f"git add {shlex.join(new)} && {REBASE}" if new else REBASE
 
     def _describe_commits(self, upstream: str, paths: Sequence[str]) -> str:
         listing = ("log", "--no-show-signature", "--format=  %h %s (%an)", f"{self.start}..{upstream}")
