@@ -14,7 +14,7 @@ from tests.simulation.oracle.status import check_status_facts
 from tests.simulation.oracle.truth import CONTROLLER, EDGE, NODES
 from tests.simulation.written_history import WrittenHistory
 
-SHOP, REPLICA, WIKI = "shop@athens", "shop@sparta", "wiki@athens"
+SHOP, REPLICA, WIKI, VAULT = "shop@athens", "shop@sparta", "wiki@athens", "gitmesh-vault@delphi"
 FILES = ("copies", "history", "intent", "outages", "plans", "rollbacks", "status")
 EXCUSES, OTHERS = {}, {}
 
@@ -50,14 +50,14 @@ def replicate(history):
 
 
 def status(history, states=(), *, behind=(), paused=(), urls=(), failure=(), **fields):
-    """Judge a status. `failure` is the subject, the reason and the target of a failed cause."""
+    """Judge a status. `failure` is the subject, reason, target and message of a failed cause."""
     entries = {id_: {"state": state, "urls": [*urls]} for id_, state in dict(states).items()}
     nodes = [
         {"node": name, "deploy": 1 if name in behind else 2, "paused": "for repairs" * (name in paused)}
         | {"assignments": {id_: each for id_, each in entries.items() if id_.endswith(name)}}
         for name in NODES
     ]
-    cause = dict(zip(("subject", "reason", "on"), failure, strict=False), severity="failed")
+    cause = dict(zip(("subject", "reason", "on", "message"), failure, strict=False), severity="failed")
     causes = [cause] if failure else []
     document = {"commit": history.main.published[-1].id, "deploy": 2, "nodes": nodes, "causes": causes}
     document |= {"settled": False, "taken": [], "running": [], **fields}
@@ -190,6 +190,33 @@ def missing_copy(history, lie):
     replicate(history)
     history.power_off("delphi" if lie else "sparta")
     status(history, replicated=replicated([SHOP], [REPLICA], "degraded"))
+
+
+@planted("held replica", "status-facts.not-missing", OTHERS)
+def held_replica(history, lie):
+    release(history, title="t1" if lie else "t1-crashes", replicas=("sparta",))
+    status(history, replicated=replicated([], [REPLICA], "down"))
+
+
+@planted("serving replica of a failed lead", "status-facts.not-missing", OTHERS)
+def serving_replica(history, lie):
+    replicate(history)
+    if not lie:
+        history.stop(REPLICA)
+    release(history, title="t1-crashes")
+    status(history, replicated=replicated([], [REPLICA], "down"))
+
+
+@planted("vault without git", "status-failure.nothing-failed", OTHERS)
+def vault_without_git(history, lie):
+    history.truth.outages.append((history.truth.now, "sparta" if lie else "delphi"))
+    status(history, failure=(VAULT, "vault-failed", "", GIT_ERROR))
+
+
+@planted("vault's error", "status-failure.nothing-failed", OTHERS)
+def vaults_error(history, lie):
+    history.truth.outages.append((history.truth.now, "delphi"))
+    status(history, failure=(VAULT, "vault-failed", "", "its store is damaged" if lie else GIT_ERROR))
 
 
 @planted("redundancy", "status-facts.wrong-redundancy", OTHERS)

@@ -15,9 +15,9 @@ from tests.simulation.oracle.effects import (
 )
 from tests.simulation.oracle.intent import SERVICES, Commit, Intent
 from tests.simulation.oracle.ledger import Check, Falsehood, Ledger
-from tests.simulation.oracle.outages import actors_out_since
+from tests.simulation.oracle.outages import GIT_ERROR, actors_out_since
 from tests.simulation.oracle.status_fields import unlisted_fields
-from tests.simulation.oracle.truth import EDGE, NODES
+from tests.simulation.oracle.truth import EDGE, NODES, VAULT_NODE
 
 SILENT_SECONDS = 2 * 3600
 """A node reports every hour, so nobody may vouch for one that has been silent this long."""
@@ -125,7 +125,7 @@ class _Facts:
             if not any(each.is_alive for each in served_since(self.ledger, self._last_look(id_), id_)):
                 yield Falsehood("not-serving", f"{id_} has not run since its node last looked")
         for id_ in stated["missing"]:
-            if not (self._was_out(id_) or self._has_failed(id_)):
+            if not (self._was_out(id_) or self._has_failed(id_) or self._is_held_back(id_, stated["lead"])):
                 yield Falsehood("not-missing", f"{id_} has not failed, and its node is there")
 
     def is_founded(self, failure: dict) -> bool:
@@ -142,6 +142,9 @@ class _Facts:
         # Excuse "reverted secret": the vault rejects it, although no container fails.
         if failure["reason"] == "secret-rejected":
             return has_reverted_secret(ledger, service)
+        if failure["reason"] == "vault-failed":
+            out = actors_out_since(ledger, self.reported[VAULT_NODE], or_idle=False)
+            return GIT_ERROR in failure["message"] and VAULT_NODE in out  # it could not push what it sealed
         if subject in NODES:
             return self._was_out(subject)
         nodes = self.deployed.services.get(service, Intent()).nodes
@@ -177,6 +180,11 @@ class _Facts:
         commits = [self.deployed] if is_current and is_lead else self.ledger.main.commits
         asked = (each.services.get(service, Intent()).settings.public for each in commits)
         return any(not any(Copy(self.ledger, id_, self._last_look(id_), each).has_failed()) for each in asked)
+
+    def _is_held_back(self, id_: str, lead: str) -> bool:
+        """Return whether no edge can reach a replica, because it never starts while its lead has failed."""
+        is_absent = ever(self.ledger, self._last_look(id_), lambda each: id_ not in each.serving)
+        return is_absent and self._has_failed(lead)
 
     def _was_out(self, id_: str) -> bool:
         since = min(self.reported.values())
