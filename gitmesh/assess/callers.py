@@ -20,17 +20,18 @@ def with_caller_results(
 ) -> Sequence[NodeStatus]:
     """Return the nodes with what the callers have reported in the called copies' outcomes and conditions.
 
-    Only the callers in the deployed `specs` count. One that has stopped or moved keeps its past results.
+    Only the callers in the deployed `specs` count. Past results outlast a stop or a move of either side.
     """
-    declared = {(module_of(id_), called) for id_, spec in specs.items() for called in spec.called}
+    declared = {(module_of(id_), module_of(called)) for id_, spec in specs.items() for called in spec.called}
     broken: dict[str, set[int]] = {}
     results: dict[str, dict[str, CallResult]] = {}
     for caller, calls in (each for node in nodes for each in node.calls.items()):
         spec = specs.get(caller, AssignmentOutline())
         for called, result in calls.items():
-            if (module_of(caller), called) in declared:
+            if (module_of(caller), module_of(called)) in declared:
                 broken.setdefault(called, set()).update(result.broken)
-            if called in spec.called and not spec.stopped:
+            has_moved = called not in specs and module_of(called) in map(module_of, spec.called)
+            if (called in spec.called or has_moved) and not spec.stopped:
                 results.setdefault(called, {})[caller] = result
     pages = {e.subject: e for node in nodes for e in node.conditions if e.reason is Reason.SITE_FAILING}
     return [_with_results(each, broken, results, pages, approved=approved, now=now) for each in nodes]

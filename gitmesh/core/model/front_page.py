@@ -6,12 +6,13 @@ service is numbered by the approval in which its node first saw it.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import SITE_GRACE_SECONDS
+from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.service_outcomes import MAX_OUTCOMES
 
 RUNNING_VERSION = "running-version"
@@ -135,14 +136,34 @@ def with_called_versions(watch: PageWatch, versions: Mapping[str, int], approval
 
     0 stands for a copy that is stopped or has announced no version.
     """
-    calls = {}
+    calls = _former_copies(watch.calls, versions)
     for id_, version in versions.items():
-        call = _with_late_repair(watch.calls.get(id_, CallWatch(CallResult(), 0)), version or approval)
+        known = _watch_of(id_, watch.calls)
+        call = _with_late_repair(known or CallWatch(CallResult(), 0), version or approval)
         if watch.failure is None:
             calls[id_] = _after_success(call, version, approval)
-        elif id_ in watch.calls:  # a page that has never worked with a service shows nothing about it
+        elif known:  # a page that has never worked with a service shows nothing about it
             calls[id_] = _after_failure(call, version, watch.failure, now)
     return replace(watch, calls=calls)
+
+
+def _former_copies(calls: Mapping[str, CallWatch], called: Collection[str]) -> dict[str, CallWatch]:
+    """Return the final results of the copies that a called service has left, which its history needs."""
+    modules = set(map(module_of, called))
+    return {
+        id_: CallWatch(CallResult(each.result.passed, _newest({*each.result.broken, each.suspected})), 0)
+        for id_, each in calls.items()
+        if id_ not in called and module_of(id_) in modules
+    }
+
+
+def _watch_of(id_: str, calls: Mapping[str, CallWatch]) -> CallWatch | None:
+    """A new copy continues from the others of its service, so that a move clears no version."""
+    own, copies = calls.get(id_), [calls[each] for each in calls if module_of(each) == module_of(id_)]
+    if not copies or (own and (own.worked or own.suspected)):
+        return own
+    worked, suspected = max(each.worked for each in copies), max(each.suspected for each in copies)
+    return CallWatch(own.result if own else CallResult(), worked, suspected)
 
 
 def _with_late_repair(call: CallWatch, version: int) -> CallWatch:

@@ -228,6 +228,29 @@ def test_a_page_that_works_after_a_stop_does_not_clear_the_version(team, is_anno
     assert team.history("api") == ["stopped", "failed", "healthy"]
 
 
+def move_api(team, node):
+    team.run("move", "api", node, "--no-sync")
+    team.api = f"api@{node}"
+    team.release()
+    team.pull()
+    team.pull(60)
+
+
+def test_a_move_clears_no_version(team):
+    team.deploy(api="untried")
+    team.pull(nodes=["sparta"])
+    team.release(api="bad")
+    for node in ("athens", "sparta"):
+        move_api(team, node)
+        assert (team.verdict(), team.causes()) == ("failed", [("api", "breaks-caller")])
+    assert team.history("api") == ["failed", "failed", "failed", "unknown", "healthy"]
+
+
+def test_a_moved_service_is_confirmed_by_its_caller(team):
+    move_api(team, "athens")
+    assert (team.verdict(), team.history("api")) == ("done", ["healthy", "healthy"])
+
+
 def test_only_a_declared_caller_can_fail_a_service(team, monkeypatch):
     claim = {"gitea@athens": {team.api: CallResult(broken=tuple(range(99)))}}
     monkeypatch.setattr("gitmesh.host.pull.steps.report.call_results", lambda _: claim)
