@@ -74,6 +74,9 @@ _HINTS: Mapping[Reason, Sequence[Hint]] = {
     Reason.BACKUP_FAILED: (Hint("gitmesh backup run", remark="to retry now"),),
     Reason.BACKUP_UNVERIFIED: (Hint("gitmesh backup run --verify", remark="to retry now"),),
     Reason.BACKUP_GAP: (Hint("gitmesh backup list", remark="for the restorable times"),),
+    Reason.BACKUP_EXPOSED: (
+        Hint("gitmesh backup enable --storage-key FILE", remark="with a new credential"),
+    ),
     Reason.BACKUP_OVERDUE: (Hint("gitmesh backup run"), _BACKUP_LOG),
     Reason.AWAITS_BACKEND: (_LOGS,),
     Reason.AWAITS_CERTIFICATE: (_LOGS,),

@@ -225,7 +225,7 @@ def _build(base):
     with _simulated(site), in_process_git():
         site.deploy(pull=NODES * 3)
         site.write_notes("old")
-        assert site.run(f"backup enable {URL} --wait=0").exit_code == 0
+        assert site.run(f"backup enable {URL} --continuous=off --wait=0").exit_code == 0
         world.edit("mesh.yaml", ["backup", "exclude"], ["shop"])
         site.deploy()
         site.write_notes("saved")

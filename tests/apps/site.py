@@ -190,7 +190,10 @@ def boot_site(
         mesh.sh(_INIT, folder="~")
         site.add("caddy")
         site.sh(f"tee {_BUNDLE} ~/authority.crt < {_AUTHORITY}")
-        site.sh(f"gitmesh backup enable rest:http://{_SERVERS}:8000 --storage-key <(echo any:any) --wait 0")
+        site.sh(
+            f"gitmesh backup enable rest:http://{_SERVERS}:8000 --storage-key <(echo any:any) "
+            "--continuous off --wait 0"
+        )
         site.sh("gitmesh sync")
         yield site
 

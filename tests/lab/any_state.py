@@ -281,7 +281,7 @@ def _add_services(mesh: AnyStateMesh) -> None:
 def _stop_and_remove_services(mesh: AnyStateMesh) -> None:
     """Give each service one word that its first restore point has, and one that it lacks."""
     mesh.write("first")
-    mesh.run(f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --wait 20")
+    mesh.run(f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --continuous off --wait 20")
     mesh.write("last")
     mesh.run(f"gitmesh stop {' '.join(STOPPED)}")
     for name in REMOVED:

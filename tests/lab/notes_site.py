@@ -46,7 +46,7 @@ def configure_mesh(operator: Workstation) -> None:
         ignore_memory_limits(operator.lab[node])
     operator.serve_dns(operator.lab[SERVER])
     serve_storage(operator.lab)
-    operator.run(f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --wait 0")
+    operator.run(f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --continuous off --wait 0")
 
 
 def deploy_production(operator: Workstation) -> None:

@@ -227,7 +227,7 @@ def replicated_site(temporary: pytest.TempPathFactory) -> Iterator[ReplicatedSit
         _add_hosted_database(site)
         _deploy_application(site)
         serve_storage(lab)
-        site.run(f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL}")
+        site.run(f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --continuous off")
         _start_client(site)
         site.alerts.run_job()  # it reports only the nodes that have once responded
         yield site

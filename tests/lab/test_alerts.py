@@ -101,7 +101,7 @@ def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     with started_mesh(tmp_path_factory, add_second_node) as made:
         deploy_services(made)
         serve_storage(made)
-        in_clone(made, f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL}")
+        in_clone(made, f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --continuous off")
         yield made
 
 

@@ -27,7 +27,7 @@ from tests.lab.any_state import (
     any_state_mesh,
     await_value,
 )
-from tests.lab.backup_site import KEYS
+from tests.lab.backup_site import CREDENTIAL, KEYS
 from tests.lab.quick_start import SECOND, SERVER
 
 pytestmark = [pytest.mark.soak, pytest.mark.real]
@@ -104,6 +104,9 @@ def test_lost_ordinary_node_is_removed(mesh: AnyStateMesh) -> None:
     losses = {each["assignment"]: each for each in plan["losses"]}
     mesh.accept_loss(losses[f"gitea@{SECOND}"]["time"], since_backup)
     assert mesh.remove_node(arguments) == "removed"
+    mesh.deploy(
+        f"gitmesh backup enable --storage-key {CREDENTIAL} --wait 0"
+    )  # the lost node knows the old file
 
 
 def test_lost_node_loses_only_the_announced_writes(mesh: AnyStateMesh) -> None:

@@ -88,7 +88,8 @@ def test_enable_backs_up_and_verifies_without_a_restart(house: LabMesh) -> None:
     house.sh(f"podman exec hellas.mariadb.mariadb mariadb -uroot -S /tmp/socket notes_athens -e '{sql}'")
     before = state(house)
     house.sh(
-        f"gitmesh backup enable {URL} --storage-key <(echo {CREDENTIAL.text()}) --wait 0; gitmesh deploy"
+        f"gitmesh backup enable {URL} --storage-key <(echo {CREDENTIAL.text()}) "
+        "--continuous off --wait 0; gitmesh deploy"
     )
     print(house.sh(f"gitmesh backup enable {URL}"))
     house.until("the point is verified", lambda: status(house)["verified"] or APP in house.causes())

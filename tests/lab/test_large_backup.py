@@ -118,7 +118,7 @@ def library(house):
     house.until("everything runs", house.is_settled, within=900)
     house.sh(OPEN_MARIADB)
     key = f"--storage-key <(echo {CREDENTIAL.text()})"
-    house.sh(f"gitmesh backup enable {URL} {key} --schedule yearly --wait 0; gitmesh deploy")
+    house.sh(f"gitmesh backup enable {URL} {key} --continuous off --schedule yearly --wait 0; gitmesh deploy")
     house.sh(f"gitmesh backup enable {URL} && {PLAIN} init")
     return house
 

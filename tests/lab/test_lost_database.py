@@ -87,7 +87,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
         shop.run("git add -A && git commit -qm 'Add a module' && git push -q")
         shop.run(f"gitmesh add orders --node {SERVER} --yes")
         shop.sql("CREATE TABLE orders (id int)")
-        shop.run(f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --continuous 7d")
+        shop.run(f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL}")
         yield shop
 
 

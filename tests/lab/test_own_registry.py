@@ -84,7 +84,10 @@ def test_reader_cannot_push_and_clean_up_keeps_the_previous_image(booted):
 
 
 def test_recovery_restores_the_registry_first(booted):
-    run(booted, f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} && gitmesh backup run")
+    run(
+        booted,
+        f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --continuous off && gitmesh backup run",
+    )
     booted[SERVER].cut_power()
     run_on_laptop(booted, "rm -rf example && " + RECOVER.replace(f"--lost {SECOND}", ""))
     assert started_versions(booted[SPARE]) == "122"

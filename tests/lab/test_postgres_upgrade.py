@@ -166,7 +166,8 @@ def enable_backups(house: LabMesh) -> None:
     house.lab.network.enclosure.start(*seaweedfs_command(folder, f"{MESH}.1", 8333), log=folder / "log")
     url, key = f"s3:http://{MESH}.1:8333/backups", f"<(echo {CREDENTIAL.text()})"
     house.sh(f"until (: </dev/tcp/{MESH}.1/8333) 2>&-; do sleep 1; done")
-    house.sh(f"gitmesh backup enable {url} --storage-key {key} --wait 0 && gitmesh deploy && git fetch -q")
+    house.sh(f"gitmesh backup enable {url} --storage-key {key} --continuous off --wait 0")
+    house.sh("gitmesh deploy && git fetch -q")
     house.next_minute()
 
 

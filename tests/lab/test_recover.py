@@ -90,7 +90,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
             f"-p StandardOutput=append:/root/written "
             f"{CLIENT} write {SITE}"
         )
-        site.run(f"cd example && gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL}")
+        site.run(f"cd example && gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --continuous off")
         yield site
 
 

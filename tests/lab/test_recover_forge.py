@@ -27,7 +27,7 @@ def test_machine_hosts_git_after_the_forge_is_lost(tmp_path: Path, host: str) ->
         for name in (SERVER, SECOND):
             replace_root_login(booted[name])
         run_on_laptop(booted, f"{START.replace('root@', 'admin@')} --no-alerts --yes")
-        run(f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --wait 0")
+        run(f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --continuous off --wait 0")
         with in_network_of(booted.network.enclosure.first), running_gitea(f"{WORLD}.1") as forge:
             (booted[LAPTOP].home / "forge-token").write_text(forge.create_token(*SETUP_SCOPES))
             setup = f"gitmesh forge setup {forge.url}/acme/mesh --ssh-key ~/.ssh/id_ed25519.pub"

@@ -111,7 +111,10 @@ def extend_mesh(scene: Scene) -> None:
         (scene.lab[LAPTOP].home / file).write_text(password_in(scene.run(f"gitmesh add {module} --yes")))
     for name in (SECOND, SUCCESSOR):
         scene.run(f"gitmesh node add {name} --on root@{scene.lab.addresses[name]} --yes")
-    scene.run(f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --wait 0 && gitmesh sync")
+    scene.run(
+        f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} "
+        "--continuous off --wait 0 && gitmesh sync"
+    )
 
 
 def create_user(scene: Scene) -> None:

@@ -73,7 +73,7 @@ class BackedUpMesh(OperatedMesh):
         for id_ in self.servers:
             self.world.edit(f"assignments/{id_.partition('@')[2]}/postgres.yaml", ["shared"], True)
         self.world.commit_push("Share the servers with staging")
-        self.run("backup", "enable", self.storage.url, "--wait=0")
+        self.run("backup", "enable", self.storage.url, "--continuous=off", "--wait=0")
         self.settle()
 
     def install(self, stack: ExitStack) -> pytest.MonkeyPatch:

@@ -32,13 +32,11 @@ from gitmesh.assess.verdict import Outcome
 from gitmesh.core.model.backup import CREDENTIAL, BackupSettings
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.schedule import TIME_LIST_HINT, misread_time_list
-from gitmesh.core.plan.log_steps import logged_servers
 from gitmesh.host.backup.restic import storage_host
 from gitmesh.repo.yaml.edit import drop, put_in_block
 from gitmesh.text.safe import safe
-from gitmesh.text.wording import join_with_and
 
-OFFERED_WINDOW = "7d"
+DEFAULT_WINDOW = "7d"
 _NEW_CREDENTIAL_SECONDS = 180
 """How long a failure from before this command may persist: the vault and the node must both pull."""
 
@@ -52,8 +50,6 @@ class EnableRequest(Struct, frozen=True, kw_only=True):
     settings: Mapping[str, Json]
     confirm: Callable[[str], bool] | None = None
     """Asks a yes/no question, if there is a terminal."""
-    offer: Callable[[str], bool] | None = None
-    """Like `confirm`, with yes as the default."""
 
 
 def commit_settings(request: EnableRequest, ask: AskSecret | None) -> list[str]:
@@ -92,6 +88,14 @@ def _changed_files(
         check_sftp_path(url)
     if mesh.backup and storage_host(mesh.backup.url) != storage_host(url):
         settings = {"s3-region": "", "s3-lookup": "", **settings}
+    if (
+        settings.get("append-only")
+        and "continuous" not in settings
+        and mesh.backup
+        and mesh.backup.continuous
+    ):
+        warn("warning: this turns off continuous backups, whose log append-only storage could never remove")
+        settings["continuous"] = ""
     if misreading := misread_time_list(settings.get("schedule", "")):
         warn(f"warning: {misreading}; {TIME_LIST_HINT}")
     if "host-key" not in settings and (is_new or not (mesh.backup and mesh.backup.host_key)):
@@ -115,9 +119,12 @@ def _changed_files(
         raise RefusedError(
             "\n".join([*lines, "nothing was written"]), next((each.command for each in refusal.answers), None)
         )
-    stop_if_dry_run(checkout, changes, ["the storage is untested, because the test writes to it"])
     before, after = mesh.backup, edited.mesh.backup
     assert after is not None
+    # Only the first time, because a later run must not undo `--continuous off`.
+    if before is None and "continuous" not in settings and not (after.continuous or after.append_only):
+        changes["mesh.yaml"] = _with_default_window(edited)
+    stop_if_dry_run(checkout, changes, ["the storage is untested, because the test writes to it"])
     is_tested = True
     if has_new_credential or before is None or _s3_options(before) != _s3_options(after):
         is_tested = check_storage(checkout, after, credential())
@@ -125,29 +132,17 @@ def _changed_files(
         is_tested = check_storage(checkout, after, NO_CREDENTIAL)
     if before and not is_tested and request.confirm and not request.confirm("Replace the current settings?"):
         raise DeclinedError("the mesh is unchanged")
-    if request.offer and "continuous" not in settings and not after.continuous:
-        changes["mesh.yaml"] = _offer_continuous(edited, request.offer)
     return {path: each for path, each in changes.items() if checkout.files.get(path) != each}
 
 
-def _offer_continuous(checkout: Checkout, offer: Callable[[str], bool]) -> bytes:
-    """Return mesh.yaml, with continuous backups if they would cover a server and the operator accepts."""
-    declined = checkout.files["mesh.yaml"]
+def _with_default_window(checkout: Checkout) -> bytes:
+    """Return mesh.yaml with continuous backups, which also cover later servers, unless they are refused."""
     with edit_errors("mesh.yaml"):
-        accepted = put_in_block(declined, "backup", "continuous", OFFERED_WINDOW, None)
-    edited = checkout.with_files({"mesh.yaml": accepted})
-    if not (servers := logged_servers(edited.mesh)):
-        return declined
-    for refusal in edited.resolve()[1]:
-        warn(safe(f"note: continuous backups are unavailable: {refusal.message}"))
-        return declined
-    question = (
-        f"A database can lose every write since its last backup. Continuous backups save "
-        f"{join_with_and(servers)} every minute,\nand keep each second of the last "
-        f"{OFFERED_WINDOW.removesuffix('d')} days restorable. They need more storage, and restart nothing.\n"
-        "Turn on continuous backups?"
-    )
-    return accepted if offer(question) else declined
+        blob = put_in_block(checkout.files["mesh.yaml"], "backup", "continuous", DEFAULT_WINDOW, None)
+    for refusal in checkout.with_files({"mesh.yaml": blob}).resolve()[1]:
+        warn(safe(f"note: continuous backups stay off: {refusal.message}"))
+        return checkout.files["mesh.yaml"]
+    return blob
 
 
 def _s3_options(settings: BackupSettings) -> tuple[str, str]:

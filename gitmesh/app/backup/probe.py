@@ -15,7 +15,7 @@ import tempfile
 import time
 from http import HTTPStatus
 from pathlib import Path, PurePosixPath
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, urlsplit
 from xml.etree.ElementTree import ParseError
 
 from minio import Minio
@@ -47,8 +47,11 @@ class ForbiddenError(BackupError):
     """The storage responded with 403, as it also does if it admits only other addresses."""
 
 
-def probe_storage(storage: BackupStorage) -> None:
-    """Raise `BackupError` unless the storage is usable. Like restic, create a missing bucket or folder."""
+def probe_storage(storage: BackupStorage) -> bool | None:
+    """Raise `BackupError` unless the storage is usable. Like restic, create a missing bucket or folder.
+
+    Return whether it keeps deleted files as versions, or None if it does not say.
+    """
     content = f"gitmesh storage test {time.time_ns()}\n".encode()
     name = hashlib.sha256(content).hexdigest()
     tls = ssl.create_default_context()
@@ -56,8 +59,8 @@ def probe_storage(storage: BackupStorage) -> None:
     try:
         with PoolManager(timeout=Timeout(connect=10, read=_SECONDS), retries=_RETRY, ssl_context=tls) as pool:
             if storage.url.startswith("s3:"):
-                _probe_s3(storage, pool, name, content)
-            elif storage.url.startswith("rest:"):
+                return _probe_s3(storage, pool, name, content)
+            if storage.url.startswith("rest:"):
                 _probe_rest(storage, pool, name, content)
             else:
                 _probe_sftp(storage, name, content)
@@ -74,6 +77,7 @@ def probe_storage(storage: BackupStorage) -> None:
         raise BackupError(str(error)) from None
     except subprocess.TimeoutExpired:
         raise BackupError("the server did not respond in time", BackupCause.UNREACHABLE) from None
+    return None
 
 
 def _status_error(status: int, message: str) -> BackupError:
@@ -94,9 +98,13 @@ def _probe_rest(storage: BackupStorage, pool: PoolManager, name: str, content: b
             raise BackupError("the server does not respond like restic's REST server")
 
 
-def _probe_s3(storage: BackupStorage, pool: PoolManager, name: str, content: bytes) -> None:
-    location = storage.url.removeprefix("s3:")
-    url = urlsplit(location if "://" in location else f"https://{location}")
+def split_s3_url(url: str) -> SplitResult:
+    location = url.removeprefix("s3:")
+    return urlsplit(location if "://" in location else f"https://{location}")
+
+
+def _probe_s3(storage: BackupStorage, pool: PoolManager, name: str, content: bytes) -> bool | None:
+    url = split_s3_url(storage.url)
     bucket, _, prefix = url.path.strip("/").partition("/")
     key = str(PurePosixPath(prefix.lstrip("/"), _FOLDER, name))
     key_id, _, secret = storage.credential.text().partition(":")
@@ -128,6 +136,10 @@ def _probe_s3(storage: BackupStorage, pool: PoolManager, name: str, content: byt
             raise BackupError("the server did not return the test file")
     finally:
         client.remove_object(bucket, key)
+    try:
+        return client.get_bucket_versioning(bucket).status == "Enabled"
+    except (MinioException, HTTPError, ParseError, ValueError):  # a restricted key may not ask
+        return None
 
 
 def _probe_sftp(storage: BackupStorage, name: str, content: bytes) -> None:

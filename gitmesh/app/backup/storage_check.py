@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import subprocess
 from collections.abc import Iterator
 from contextlib import suppress
@@ -11,7 +12,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from gitmesh.app.backup.probe import ForbiddenError, probe_storage
+from gitmesh.app.backup.probe import ForbiddenError, probe_storage, split_s3_url
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.remote.access import Route, route_in
@@ -39,22 +40,54 @@ class _Result(Struct, frozen=True):
     error: str | None
     is_unreachable: bool = False
     is_forbidden: bool = False
+    is_versioned: bool | None = None
 
 
 def check_storage(checkout: Checkout, settings: BackupSettings, credential: Secret) -> bool:
-    """Raise `CommandError` if the storage is unusable. Warn and return False if no test was possible."""
+    """Raise `CommandError` if the storage is unusable. Warn and return False if no test was possible.
+
+    Also warn if a node could delete the backups for good.
+    """
+    result = _test_storage(checkout, settings, credential)
+    if not (settings.append_only or result.is_versioned):
+        warn("\n".join(_deletion_notice(settings.url, is_known=result.is_versioned is not None)))
+    return result.error is None
+
+
+def _deletion_notice(url: str, *, is_known: bool) -> Iterator[str]:
+    risk = "a compromised node could delete every backup of every service, and the mesh's own"
+    if not url.startswith("s3:"):
+        yield f"warning: unless the storage keeps snapshots, {risk}"
+        yield "  schedule snapshots there, or use `rest-server --append-only` and pass --append-only"
+        return
+    location = split_s3_url(url)
+    endpoint, bucket = f"{location.scheme}://{location.netloc}", location.path.strip("/").partition("/")[0]
+    command = ["aws", "s3api", "put-bucket-versioning", "--endpoint-url", endpoint, "--bucket", bucket]
+    if is_known:
+        yield f"warning: the bucket {bucket} has no versioning, so {risk}"
+    else:
+        yield f"warning: could not check whether the bucket {bucket} has versioning; without it, {risk}"
+    yield "  gitmesh changes no setting of a bucket; with an administrator's key:"
+    yield f"  1. {shlex.join(command)} --versioning-configuration Status=Enabled"
+    yield "  2. add a lifecycle rule that expires noncurrent versions after 30 days, and no current objects"
+    yield "  3. deny the nodes' key s3:DeleteObjectVersion, s3:PutBucketVersioning and"
+    yield "     s3:PutLifecycleConfiguration"
+
+
+def _test_storage(checkout: Checkout, settings: BackupSettings, credential: Secret) -> _Result:
+    """Return the result, which has an error only if the test may have failed because of where it ran."""
     request = _Request(settings.url, settings.host_key, settings.s3_region, settings.s3_lookup)
     result = _probe_here(request, credential)
     if result.error is None:
-        return True
+        return result
     warn(f"the storage test failed on this machine, so trying a node: {result.error}")
     if on_node := _probe_on_node(checkout, request, credential):
         result = on_node
     elif result.is_unreachable or result.is_forbidden:  # the storage may admit only the nodes
         warn("warning: the storage is untested, because no node could run the test over SSH")
-        return False
+        return result
     if result.error is None:
-        return True
+        return result
     suspect = "the URL" if result.is_unreachable else "the URL, the credential and its permissions"
     raise CommandError(f"cannot use {settings.url}: {result.error}\nthe mesh is unchanged; check {suspect}")
 
@@ -78,10 +111,10 @@ def _pull_has_network_settings() -> bool:
 
 def _probe_here(request: _Request, credential: Secret) -> _Result:
     try:
-        probe_storage(BackupStorage(credential=credential, **msgspec.structs.asdict(request)))
+        is_versioned = probe_storage(BackupStorage(credential=credential, **msgspec.structs.asdict(request)))
     except BackupError as error:
         return _Result(str(error), error.cause is BackupCause.UNREACHABLE, isinstance(error, ForbiddenError))
-    return _Result(None)
+    return _Result(None, is_versioned=is_versioned)
 
 
 def _probe_on_node(checkout: Checkout, request: _Request, credential: Secret) -> _Result | None:

@@ -15,7 +15,8 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.forced_rotations import Exposure, classify_exposure, keep_internal, manual_steps
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.origin import fetch_origin_state
-from gitmesh.core.model.backup import hand_command
+from gitmesh.core.model.backup import CREDENTIAL, hand_command
+from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.remote_state import RemoteState
 from gitmesh.deploy.secret_history import DeployHistory, SecretHistory
@@ -64,7 +65,27 @@ class ExposureCheck(Struct, frozen=True):
             if node.state == "revoked" and not node.retired and mesh.handed:
                 history = self.history.of_node(name)
                 exposure = classify_exposure(self.resolution, history)
+                if name in self.storage_holders():  # which is a failure
+                    exposure.handed = [each for each in exposure.handed if each != CREDENTIAL]
                 yield from self._handed_secret_warnings(f"{name} is revoked", history, exposure)
+
+    def storage_holders(self) -> list[str]:
+        """Return the revoked nodes that know the storage credential. `node replace` keeps every secret."""
+        mesh = self.resolution.mesh
+        is_used = any(each.handed == CREDENTIAL for each in self.resolution.secrets.values())
+        return [
+            name
+            for name, node in sorted(mesh.nodes.items())
+            if is_used and node.state == "revoked" and not node.retired and node.enrol is None
+            if self._knows(self.history.of_node(name), CREDENTIAL)
+        ]
+
+    def _knows(self, history: SecretHistory, name: str) -> bool:
+        """Return whether the recipient could read the current value of a handed secret."""
+        blob = self.files.get(f"handed/{name}.yaml", b"")
+        # Every sops file lists its recipients in plain text.
+        opens = any(key.encode() in blob for key in history.opens)
+        return opens or bool(history.handed & {self.resolution.mesh.handed.get(name), *predecessors(blob)})
 
     def _node_warnings(self, name: str, history: SecretHistory, include_manual: bool) -> Iterator[str]:
         # If the name has been reused, the command would revoke the wrong machine.
@@ -99,32 +120,33 @@ class ExposureCheck(Struct, frozen=True):
         self, prefix: str, history: SecretHistory, exposure: Exposure
     ) -> Iterator[str]:
         """Yield a warning for each handed secret whose current value the recipient could read."""
-        digests = self.resolution.mesh.handed
         for name in exposure.handed:
-            blob = self.files.get(f"handed/{name}.yaml", b"")
-            # Every sops file lists its recipients in plain text.
-            opens = any(key.encode() in blob for key in history.opens)
-            if opens or history.handed & {digests.get(name), *predecessors(blob)}:
+            if self._knows(history, name):
                 yield (
                     f"{prefix}, but had access to the current value of {name}; supply a new value: "
                     f"{hand_command(name)}"
                 )
 
 
-def status_exposure_warnings(main: RemoteState) -> list[str]:
-    """Return status warnings about secrets on `main` that removed keys and nodes still know.
+def status_exposures(main: RemoteState) -> tuple[list[str], list[Condition]]:
+    """Return status warnings and failures about secrets on `main` that removed keys and nodes still know.
 
     Raises VerificationError and RepoError.
     """
     resolution, refused = main.resolve()
     if refused:
-        return []  # the list would be incomplete
+        return [], []  # the lists would be incomplete
     check = ExposureCheck(DeployHistory(main), main.tree.files, resolution)
     warnings = [
         *check.key_warnings(removed_person_keys(check.history.roots), include_manual=False),
         *check.leaving_node_warnings(include_manual=False),
     ]
-    return list(dict.fromkeys([*warnings, *check.removed_node_warnings(), *check.revoked_node_warnings()]))
+    warnings += [*check.removed_node_warnings(), *check.revoked_node_warnings()]
+    failures = []
+    if holders := check.storage_holders():
+        message = f"is a credential with which the revoked {join_with_and(holders)} can delete every backup"
+        failures.append(Condition(CREDENTIAL, Reason.BACKUP_EXPOSED, message, Severity.FAILED))
+    return list(dict.fromkeys(warnings)), failures
 
 
 def approval_exposure_warnings(remote: RemoteState, resolution: Resolution, since: int) -> list[str]:

@@ -44,7 +44,7 @@ def check_unpublished(
         or _may_have_removals(checkout, tip)
     ):
         # Imported late because these need the resolver and most of the controller.
-        from gitmesh.app.keys.exposure_warnings import status_exposure_warnings
+        from gitmesh.app.keys.exposure_warnings import status_exposures
         from gitmesh.app.status import main_inspection
         from gitmesh.app.workspace.seen_receipts import with_seen_receipts
 
@@ -78,7 +78,8 @@ def check_unpublished(
                 for warning, problem in main_inspection.signature_warnings(agenda).items()
                 if any(problem in each.message for each in conditions)
             ]
-            warnings += status_exposure_warnings(main)
+            exposure_warnings, exposed = status_exposures(main)
+            warnings, conditions = [*warnings, *exposure_warnings], [*conditions, *exposed]
         except _INSPECTION_ERRORS as error:
             cause = str(error).partition("\n")[0]
             message = f"differs from the deployed commit, and cannot be inspected: {cause}"

@@ -70,7 +70,8 @@ def backup() -> None:
 @click.option(
     "--continuous",
     metavar="DAYS",
-    help="Save PostgreSQL every minute, and keep each second restorable for this long, such as 7d; or 'off'.",
+    help="Save PostgreSQL every minute, and keep each second restorable for this long; or 'off'. "
+    "Default: 7d when backups are turned on, unless the storage is append-only.",
 )
 @operation_options("the first backups", wait=60)
 @repo_option
@@ -87,16 +88,16 @@ def enable(
     repo: Path | None,
     form: str,
 ) -> None:
-    """Turn on nightly backups and take the first one.
+    """Turn on nightly and continuous backups, and take the first ones.
 
     URL is s3:https://HOST/BUCKET, sftp:USER@HOST:PATH or rest:https://HOST/PATH. The credential is read from
     --storage-key, from restic's environment variables, or from a prompt. Every node receives it.
 
     Tests the storage, then commits and pushes the `backup` section of mesh.yaml, which also holds retention
     and exclusions. No service restarts. Run the command again to resume waiting or to change the settings;
-    URL then defaults to the current storage. At a terminal, it offers continuous backups of PostgreSQL.
+    URL then defaults to the current storage. It changes no setting of a bucket.
     """
-    from gitmesh.app.backup.enable import OFFERED_WINDOW, EnableRequest, await_first_points, commit_settings
+    from gitmesh.app.backup.enable import DEFAULT_WINDOW, EnableRequest, await_first_points, commit_settings
     from gitmesh.app.backup.storage import read_storage_url
     from gitmesh.app.remote.access import require_real_mesh
     from gitmesh.app.workspace.checkout import open_mesh
@@ -126,11 +127,10 @@ def enable(
         else:
             raise UsageError("backups are off, so the storage's URL is required", "gitmesh backup enable URL")
         asks = is_interactive() and not change_options().yes
-        # The plan's question replaces a confirmation, but not an offer, which changes the plan.
+        # The plan's question replaces a confirmation.
         confirm = partial(click.confirm, err=True) if asks and not change_options().reviews else None
-        offer = partial(click.confirm, default=True, err=True) if asks else None
         request = EnableRequest(
-            folder=folder, url=url, key_file=storage_key, settings=settings, confirm=confirm, offer=offer
+            folder=folder, url=url, key_file=storage_key, settings=settings, confirm=confirm
         )
         steps, status = commit_settings(request, prompt_for_secret if is_interactive() else None), None
         pending = bool(steps)
@@ -157,16 +157,12 @@ def enable(
         _print([*set_table(backups_of(status), status.now, stdout_screen()), *_loss_lines(status), ""])
     can_cover = any(why_no_log(mesh, id_) == "" for id_ in mesh.assignments)
     if mesh.backup and can_cover and not (mesh.backup.continuous or mesh.backup.append_only):
-        click.echo(f"To save PostgreSQL every minute: gitmesh backup enable --continuous {OFFERED_WINDOW}")
+        click.echo(f"To save PostgreSQL every minute: gitmesh backup enable --continuous {DEFAULT_WINDOW}")
     click.echo(
         "To recover the mesh, you need all of these. Keep a copy outside the mesh:\n"
         f"  the location {url}\n  the storage credential\n"
         f"  the recovery key and the root key (by default in ~/.gitmesh/{mesh.name})"
     )
-    if not (mesh.backup and mesh.backup.append_only):
-        click.echo(
-            "Any node can delete these backups. To prevent that, use versioned or append-only storage."
-        )
     _print(f"next: {each}" for each in steps)
     if pending:
         click.echo("these settings are not deployed until their pull request is merged")

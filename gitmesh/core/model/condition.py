@@ -102,6 +102,7 @@ class Reason(StrEnum):
     BACKUP_UNVERIFIED = "backup-unverified"
     BACKUP_GAP = "backup-gap"
     BACKUP_OVERDUE = "backup-overdue"
+    BACKUP_EXPOSED = "backup-exposed"
 
     def has(self, traits: Trait) -> bool:
         """Return whether the reason has any of `traits`."""
@@ -216,6 +217,7 @@ TRAITS: Mapping[Reason, Trait] = {
     Reason.BACKUP_UNVERIFIED: Trait.STILL_RUNS | Trait.SPARES_SITES | Trait.BACKUP,
     Reason.BACKUP_GAP: Trait.STILL_RUNS | Trait.SPARES_SITES | Trait.BACKUP,
     Reason.BACKUP_OVERDUE: Trait.STILL_RUNS | Trait.SPARES_SITES | Trait.BACKUP,
+    Reason.BACKUP_EXPOSED: Trait.STILL_RUNS | Trait.SPARES_SITES | Trait.BACKUP,
 }
 """What each reason means to the code that judges it. A test requires a row for every reason."""
 # fmt: on

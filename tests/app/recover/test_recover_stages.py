@@ -15,7 +15,7 @@ from click.testing import CliRunner
 from gitmesh import __version__
 from gitmesh.app.edits.save_edits import write_changes
 from gitmesh.app.errors import CommandError, RefusedError
-from gitmesh.app.keys.exposure_warnings import status_exposure_warnings
+from gitmesh.app.keys.exposure_warnings import status_exposures
 from gitmesh.app.nodes import remote_enrol
 from gitmesh.app.nodes.preflight import FirstMachine
 from gitmesh.app.recover import plan as planning
@@ -251,10 +251,10 @@ def test_surviving_vault_node_takes_over_and_keeps_its_data(mesh: World, seat: s
     assert (mesh.root("delphi") / "var/lib/mesh/gitmesh-controller/home").is_dir()
 
 
-def test_a_credential_that_a_revoked_node_knows_stays_a_warning(mesh: World) -> None:
-    def warnings() -> list[str]:
+def test_a_credential_that_a_revoked_node_knows_stays_a_failure(mesh: World) -> None:
+    def failures() -> list[str]:
         with fetch_origin_state(mesh.mesh) as main:
-            return status_exposure_warnings(main)
+            return [each.subject for each in status_exposures(main)[1]]
 
     assign_seats(mesh, "delphi", CONTROLLER)
     mesh.write("nodes/athens.yaml", "address: 127.0.0.11\n")
@@ -263,10 +263,10 @@ def test_a_credential_that_a_revoked_node_knows_stays_a_warning(mesh: World) -> 
     gitmesh(mesh, "node", "revoke", "athens", "--yes")
     deploy(mesh)
     mesh.pull("delphi")
-    before = warnings()
+    before = failures()
     lose_node(mesh)
     recover(mesh)
-    assert before and warnings() == before
+    assert failures() == before == [CREDENTIAL]
     assert open_handed(
         CREDENTIAL, (mesh.mesh / f"handed/{CREDENTIAL}.yaml").read_bytes(), mesh.folder / "recovery.age"
     )

@@ -106,6 +106,9 @@ class LossSite:
     def status(self):
         return json.loads(gitmesh(self.world, "status", "--format=json").stdout)
 
+    def reasons(self):
+        return [each["reason"] for each in self.status()["causes"]]
+
     def states(self):
         nodes = self.status()["nodes"]
         return {id_: each["state"] for node in nodes for id_, each in node["assignments"].items()}
@@ -194,7 +197,7 @@ def test_cut_off_node_stops_writing_before_its_replacement_starts(site):
     assert site.rows("notes@delphi", "sparta") == [1]
     for name in ("notes", "wiki", "wiki-staging"):
         assert site.file(f"{name}@delphi").read_text() == "saved"
-    assert set(site.states().values()) == {"applied"} and not site.status()["causes"]
+    assert set(site.states().values()) == {"applied"} and site.reasons() == ["backup-exposed"]
 
     commit = git(world.bare, "rev-parse", "main")
     assert site.remove().exit_code == 0 and git(world.bare, "rev-parse", "main") == commit
@@ -366,7 +369,7 @@ def test_removed_service_returns_without_the_login_of_its_lost_node(site):
     assert "notes@delphi.key" in restored.output  # it cannot rotate
     for _ in range(4):
         site.wait()
-    assert site.rows("notes@delphi", "sparta") == [1] and not site.status()["causes"]
+    assert site.rows("notes@delphi", "sparta") == [1] and site.reasons() == ["backup-exposed"]
     with pytest.raises(RejectedError):
         PostgresSession(*login, "notes_athens")
 

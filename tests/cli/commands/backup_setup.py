@@ -15,6 +15,7 @@ from click.testing import CliRunner, Result
 
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
+from gitmesh.core.model.backup import CREDENTIAL
 from gitmesh.host.pull.backups.mesh_backup import MeshBackup
 from gitmesh.trust.declaration_bytes import read_declaration
 from tests.host.backup.cheap_keys import use_cheap_keys
@@ -43,6 +44,9 @@ def gitmesh(world: World, *arguments: str) -> Result:
 
 
 def backup(world: World, *arguments: str) -> Any:
+    """Run a subcommand. `enable` starts without continuous backups, which need a real server."""
+    if arguments[0] == "enable" and not (world.mesh / f"handed/{CREDENTIAL}.yaml").exists():
+        arguments = ("enable", "--continuous=off", *arguments[1:])
     with patch("gitmesh.app.backup.storage_check._node_routes", lambda _: ()):  # the nodes are only folders
         document = json.loads(gitmesh(world, "backup", *arguments, "--format=json").stdout)
     jsonschema_rs.validate(json.loads((asset("schemas") / "backups.json").read_text()), document)

@@ -9,8 +9,10 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread
+from unittest.mock import Mock
 
 import pytest
+from minio.error import MinioException
 from msgspec.structs import replace
 
 from gitmesh.app.backup import storage_check
@@ -19,6 +21,7 @@ from gitmesh.app.backup.storage import read_credential, read_storage_url
 from gitmesh.app.errors import UsageError
 from gitmesh.app.remote.access import Route
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.core.model.backup import BackupSettings
 from gitmesh.host.backup.restic import BackupCause, BackupError
 from gitmesh.trust.secret import Secret
 from tests.cli.commands.backup_setup import URL, backup, gitmesh
@@ -230,3 +233,28 @@ def test_sftp_needs_both_keys_and_a_writable_folder(tmp_path: Path) -> None:
         ):
             with pytest.raises(BackupError):
                 probe_storage(wrong)
+
+
+@pytest.mark.parametrize(
+    ("versioning", "has_steps"),
+    [
+        (Mock(status="Enabled"), False),
+        (Mock(status="Suspended"), True),
+        (Mock(status=None), True),
+        (MinioException(), True),
+    ],
+)
+def test_bucket_without_versioning_gets_the_steps_and_no_change(
+    monkeypatch: pytest.MonkeyPatch, versioning: object, has_steps: bool
+) -> None:
+    client, warn = Mock(), Mock()
+    client.list_objects.return_value = ["the test file"]
+    client.get_object = lambda *_: Mock(data=client.put_object.call_args.args[2].getvalue())
+    client.get_bucket_versioning.side_effect = [versioning]
+    monkeypatch.setattr("gitmesh.app.backup.probe.Minio", lambda *_, **__: client)
+    monkeypatch.setattr(storage_check, "warn", warn)
+    settings = BackupSettings(url="s3:https://s3.example.org/hellas/mesh")
+    assert storage_check.check_storage(Mock(), settings, CREDENTIAL)
+    command = "put-bucket-versioning --endpoint-url https://s3.example.org --bucket hellas "
+    assert (command in str(warn.call_args_list)) == warn.called == has_steps
+    assert not [name for name, *_ in client.method_calls if name.startswith("set_")]

@@ -1,15 +1,15 @@
-"""The operator's view of continuous backups: the offer, the plan, and what can be lost."""
+"""The operator's view of continuous backups: the default, the plan, and what can be lost."""
 
 import json
+import shlex
+from unittest.mock import patch
 
 import jsonschema_rs
 import pytest
-from click.testing import CliRunner
 
 from gitmesh.app.services.purge import purge_edit
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.cli.main import cli
 from tests.cli.commands.backup_setup import URL, backup, deploy, gitmesh
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -31,34 +31,48 @@ def last_steps(world):
     return json.dumps(plan), {each["kind"] for each in plan["risks"]}
 
 
-def test_only_an_answer_or_the_option_changes_the_setting(world, monkeypatch):
-    def enable(*options, answer=""):
-        arguments = ["backup", "enable", "--wait=0", f"--repo={world.mesh}", *options]
-        return CliRunner().invoke(cli, arguments, input=answer, catch_exceptions=False).exit_code
+def enable(world, *options):
+    with patch("gitmesh.app.backup.enable.check_storage"):
+        return gitmesh(world, "backup", "enable", "--wait=0", *options).exit_code, window(world)
 
-    assert enable() == 2
-    backup(world, "enable", URL, "--wait=0")
-    assert window(world) == ""
-    monkeypatch.setattr("gitmesh.cli.commands.backup.is_interactive", lambda: True)
-    for options, answer, code in (["--yes"], "y\n", 0), ([], "n\n", 0), (["--continuous=7"], "", 2):
-        assert (enable(*options, answer=answer), window(world)) == (code, "")
-    assert (enable(answer="y\n"), window(world)) == (0, "7d")
-    steps, risks = last_steps(world)
-    assert '"save-log"' in steps and "7d" in steps and not risks
-    assert (enable(), window(world)) == (0, "7d")
-    assert (enable("--continuous=off"), window(world)) == (0, "")
+
+def test_backups_are_continuous_until_an_option_turns_that_off(world):
+    assert gitmesh(world, "backup", "enable").exit_code == 2
+    assert enable(world, URL) == (0, "7d")
+    assert '"save-log"' in last_steps(world)[0]
+    assert enable(world, "--continuous=7") == (2, "7d")
+    assert enable(world, "--continuous=off") == (0, "")
     steps, risks = last_steps(world)
     assert '"stop-saving-log"' in steps and risks == {"continuous-off"}
+    assert enable(world, URL) == (0, "")
 
 
-def test_a_mesh_that_asks_about_its_plan_gets_the_offer(world, monkeypatch):
-    backup(world, "enable", URL, "--wait=0")
-    world.edit("mesh.yaml", ["ask-to-deploy"], True)
-    world.commit_push()
-    monkeypatch.setattr("gitmesh.cli.commands.backup.is_interactive", lambda: True)
-    monkeypatch.setattr("gitmesh.cli.output.prompts.is_interactive", lambda: True)
-    CliRunner().invoke(cli, ["backup", "enable", "--wait=0", f"--repo={world.mesh}"], input="y\ny\n")
-    assert window(world) == "7d"
+def test_append_only_storage_has_no_continuous_backups(world):
+    assert enable(world, URL, "--append-only") == (0, "")
+    assert enable(world, "--continuous=3d") == (3, "")
+
+
+def test_storage_that_becomes_append_only_ends_continuous_backups(world):
+    assert enable(world, URL) == (0, "7d") and enable(world, "--append-only") == (0, "")
+    assert last_steps(world)[1] == {"continuous-off"}
+
+
+def test_status_fails_until_the_credential_of_a_revoked_node_is_replaced(world, tmp_path):
+    def exposures():
+        return [each for each in document(world, "status")["causes"] if each["reason"] == "backup-exposed"]
+
+    enable(world, URL)
+    deploy(world)
+    assert not exposures()
+    assert gitmesh(world, "node", "revoke", "athens", "--yes").exit_code == 0
+    deploy(world)
+    (exposed,) = exposures()
+    assert exposed["severity"] == "failed" and gitmesh(world, "status").exit_code == 1
+    (tmp_path / "key").write_text("backup:another-password")
+    _, _, _, *options = shlex.split(exposed["commands"][0].replace("FILE", f"{tmp_path}/key"), comments=True)
+    assert enable(world, *options) == (0, "7d")
+    world.deploy()
+    assert not exposures()
 
 
 def test_a_mistaken_restore_names_the_command_that_was_meant(world):

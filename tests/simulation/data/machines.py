@@ -192,7 +192,7 @@ class DataMachines:
             for service, part in PARTS:
                 (application,) = Ledger(mesh).running(service)
                 (add_file if part == "files" else add_row)(application, 0)
-            mesh.run("backup", "enable", mesh.storage.url, "--wait=0")
+            mesh.run("backup", "enable", mesh.storage.url, "--continuous=off", "--wait=0")
             world.edit("mesh.yaml", ["backup", "continuous"], "7d")
             mesh.merge("Save the log")
             mesh.run("status")

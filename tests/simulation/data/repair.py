@@ -16,6 +16,7 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.recover.journal import RecoveryPlan
 from gitmesh.app.remove_node import lost_run
 from gitmesh.cli.commands.recover import _next_steps
+from tests.host.backup.storage_servers import PASSWORD, USER
 from tests.simulation.command_line import find_command, split_advice
 from tests.simulation.coverage import READ_ONLY
 from tests.simulation.data.applications import PARTS, SERVICES
@@ -221,7 +222,15 @@ def _advice(scene: DataScene, causes: list[dict]) -> Iterator[str]:
         for node in re.findall(r"^gitmesh what-if (\w+)", "\n".join(cause["commands"]), re.MULTILINE):
             if node not in scene.mesh.nodes:
                 yield from _printed_repair(scene, node)
-        yield from [each for each in cause["commands"] if _changes_something(each)][:1]
+        commands = (_with_storage_key(scene, each) for each in cause["commands"])
+        yield from [each for each in commands if _changes_something(each)][:1]
+
+
+def _with_storage_key(scene: DataScene, command: str) -> str:
+    if "--storage-key FILE" not in command:
+        return command
+    (file := scene.mesh.world.folder / "storage.key").write_text(f"{USER}:{PASSWORD}")
+    return command.replace("--storage-key FILE", f"--storage-key {file} --wait=0")
 
 
 def _changes_something(command: str) -> bool:
