@@ -2,7 +2,6 @@
 
 import time
 from dataclasses import dataclass
-from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -21,7 +20,7 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assess.verdict import Outcome
 from gitmesh.cli.main import cli
 from gitmesh.cli.output.sync import SyncOutput
-from gitmesh.core.model.backup import Point
+from gitmesh.core.model.backup import BackupStatus, Point
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.images.registry import RemoteImage
 from gitmesh.trust.keys import SigningKey
@@ -137,7 +136,7 @@ class Attempt:
         return self.gitmesh(f"backup enable rest:http://127.0.0.9:{port} --wait=0")
 
     def saves_a_point(self):
-        saved = SimpleNamespace(points=(Point(generation=1, time=1, id="12345678"),))
+        saved = BackupStatus(points=(Point(generation=1, time=1, id="12345678"),))
         self.patch("gitmesh.app.backup.reassign.backups_of", lambda _: Mock(sets={"notes@athens": saved}))
 
     def restore(self):
