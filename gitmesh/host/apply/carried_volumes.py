@@ -14,6 +14,8 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.paths import is_at_or_below
+from gitmesh.core.model.schedule import RELEASE
 from gitmesh.fsops import PathEscapeError, RootDir
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.disks import has_free_space, mount_of
@@ -59,6 +61,14 @@ def replaced_volumes(
         if unit not in declared and (name := names.get(_volume_of(unit).split(".")[-2])):
             directory, receipt = filled.directories[name], f"{_receipts_of(filled)}/{_volume_of(unit)}"
             yield ReplacedVolume(unit, name, directory.location, directory.subs, receipt)
+
+
+def has_job_on_uncopied_volume(version: FilledAssignment, before: AppliedAssignment) -> bool:
+    """Return whether a release job mounts a directory whose contents are still in the applied volume."""
+    jobs = (each.container for each in version.jobs.values() if each.spec.schedule == RELEASE)
+    mounted = [mount.location for job in jobs for mount in job.spec.mounts.values()]
+    uncopied = (each for each in replaced_volumes(version, before, ()) if each.name not in before.directories)
+    return any(is_at_or_below(location, each.location) for each in uncopied for location in mounted)
 
 
 def _receipts_of(filled: FilledAssignment) -> str:

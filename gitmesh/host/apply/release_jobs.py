@@ -17,6 +17,7 @@ from gitmesh.core.model.image_versions import version_tags
 from gitmesh.core.model.schedule import RELEASE
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.assignment import directories_of
+from gitmesh.host.apply.carried_volumes import has_job_on_uncopied_volume
 from gitmesh.host.apply.due_jobs import (
     due_jobs,
     image_key,
@@ -105,7 +106,11 @@ class ReleaseJobs:
                 self._admit(version, ledger, is_released=not due)
                 _choose(chosen, id_, without_outdated_jobs(version, ledger))
                 self._unchanged.add(id_)
-            elif ledger.has_no_version or not _can_keep_serving(applied.get(id_), version):
+            elif (
+                ledger.has_no_version
+                or not _can_keep_serving(applied.get(id_), version)
+                or has_job_on_uncopied_volume(version, applied[id_])
+            ):
                 ledger.has_no_version = True
                 only = _all_needed(version)
                 _choose(chosen, id_, replace(version, only=only, digest=f"before-{version.digest}"))

@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import os
 import shutil
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 from gitmesh import __version__
-from gitmesh.core.model.declaration import AssignmentSpec, Declaration, DirectorySpec, MountSpec
+from gitmesh.core.model.declaration import AssignmentSpec, Declaration, DirectorySpec, JobSpec, MountSpec
 from gitmesh.core.model.health import AssignmentHealth
 from gitmesh.core.model.plan_steps import Verb
 from gitmesh.core.plan.node_plan import plan_node
 from gitmesh.host.apply import carried_volumes
-from gitmesh.host.fill.holes import Values
+from gitmesh.host.apply.converge import converge
+from gitmesh.host.apply.release_jobs import ReleaseJobs
+from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.node.state import APPLIED, FAILED, HealthWatch, RunHistory, StateStore
 from gitmesh.host.runtimes.create import create_runtime
+from gitmesh.host.runtimes.podman.release_runner import JobState
 from gitmesh.host.runtimes.units import is_volume_unit
 from tests.host.fake_node import Node
 from tests.host.runtimes.booted.full_declaration import ADDRESS, HOSTS, MESH, box
@@ -117,6 +121,25 @@ def test_after_a_rollback_neither_copy_is_overwritten(site):
     shutil.rmtree(site.directory / "jobs")  # the printed fix
     (site.directory / "last").unlink()
     assert site.deploy(NEW) == APPLIED and site.copied() == WHOLE | {"2": "later job"}
+
+
+def test_release_job_finds_the_contents_in_the_directory(site):
+    spec = NEW.assignments[WEB]
+    job = JobSpec("release", "like", "web", replace(spec.containers["web"], command=("migrate",)))
+    bundles = {"1-x": OLD, "2-x": replace(NEW, assignments={WEB: replace(spec, jobs={"migrate": job})})}
+    runner, found = Mock(state=lambda _: JobState.SUCCEEDED), []
+    runner.start = lambda *_: found.append(site.copied())
+    for name, declaration in bundles.items():
+        converge(
+            site.root,
+            site.runtime,
+            fill(declaration, Values()),
+            lambda bundle, id_: fill(bundles[bundle], Values()).assignments[id_],
+            now=0,
+            bundle=name,
+            releases=ReleaseJobs(site.root, site.runtime, runner, lambda _: "", 0),
+        )
+    assert found == [WHOLE] and site.runtime.take() == ["stop web", "start web"] and site.has_volume_unit()
 
 
 def test_old_version_keeps_running_if_the_copy_cannot_fit(site, monkeypatch):
