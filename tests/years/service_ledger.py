@@ -123,7 +123,11 @@ class Ledger:
         shown = {id_: each["state"] for id_, each in states.items() if not id_.startswith("gitmesh-")}
         if shown != expected:
             raise WrongStatusError(f"expected {expected}, but status has {states}")
-        if failures := [each for each in self.house.causes if each["severity"] == "failed"]:
+        # Nobody replaces the storage credential that a lost node has taken with it.
+        causes = (
+            e for e in self.house.causes if not (e["reason"] == "backup-exposed" and self.house.cut_off)
+        )
+        if failures := [each for each in causes if each["severity"] == "failed"]:
             raise WrongStatusError(f"status reports failures: {failures}")
 
     def _check_data(self, service: Service, application: Application) -> frozenset[str]:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import shlex
 import subprocess
 import time
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 
 import pytest
+from click.testing import CliRunner
 from msgspec.structs import replace
 
 from gitmesh import __version__
@@ -19,7 +21,8 @@ from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assess.notices import problems_in
 from gitmesh.assess.overview import Overview
-from gitmesh.core.model.backup import CREDENTIAL, DAY, hand_command
+from gitmesh.cli.main import cli
+from gitmesh.core.model.backup import CREDENTIAL, DAY
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.host.adapters.base import BackendDownError, RejectedError
 from gitmesh.host.adapters.postgres_session import PostgresSession
@@ -66,6 +69,9 @@ class LossSite:
     def run_script(self, step):
         if self.lost in step.place.host or ADDRESSES[self.lost] in step.place.host:
             raise HostDownError("cannot reach it", "timed out", "ssh")
+        if "--list-points" in step.script:
+            words = [*shlex.split(step.script)[1:], f"--root={self.world.root('delphi')}"]
+            return CliRunner().invoke(cli, words, catch_exceptions=False).stdout
         return subprocess.check_output(["sh", "-c", step.script], text=True)
 
     def start_postgres(self, node, password_of):
@@ -216,7 +222,7 @@ def check_status_of_unfinished_removal(site):
     for later, is_alerted in ((0, False), (3600, True)):
         problems = problems_in(Overview.of(replace(collected, now=collected.now + later))).causes
         assert any(command in each for each in problems.values()) is is_alerted, problems
-    assert hand_command(CREDENTIAL) in status["warning"]
+    assert causes["backup-exposed"]["subject"] == CREDENTIAL
     # Its database is on that node.
     restore = gitmesh(site.world, "restore", "notes", "--at=latest", "--format=json")
     assert restore.exit_code == 1 and json.loads(restore.stdout)["error"]["command"] == command
