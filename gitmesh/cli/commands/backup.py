@@ -88,7 +88,7 @@ def enable(
     repo: Path | None,
     form: str,
 ) -> None:
-    """Turn on nightly and continuous backups, and take the first ones.
+    """Turn on backups, and take the first ones.
 
     URL is s3:https://HOST/BUCKET, sftp:USER@HOST:PATH or rest:https://HOST/PATH. The credential is read from
     --storage-key, from restic's environment variables, or from a prompt. Every node receives it.
