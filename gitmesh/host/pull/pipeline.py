@@ -202,10 +202,12 @@ def _prepare_next_pull(
 
 
 def _check_backups(node: LocalNode, verified: VerifyResult, work: StepResults | None) -> BackupFindings:
-    bundle = verified.current
+    bundle, notes = verified.current, Notes()
     if bundle is None and verified.paused:  # it goes on saving what it runs, as its backup workers do
-        bundle = reopen(node, last_accepted(node).accepted, Notes(), older_root=True)
-    if bundle is None or (bundle.declaration.backup is None and not node.root.exists(BACKUPS)):
+        bundle = reopen(node, last_accepted(node).accepted, notes, older_root=True)
+    if bundle is None:
+        return BackupFindings(remarks=notes.remarks, is_unknown=True)
+    if bundle.declaration.backup is None and not node.root.exists(BACKUPS):
         return BackupFindings()
     from gitmesh.host.pull.backups.backup_status import check_backups  # lazy: it loads the database drivers
 

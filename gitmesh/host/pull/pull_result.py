@@ -44,6 +44,8 @@ class BackupFindings(Struct):
     wake: int | None = None
     purged: list[str] = field(default_factory=list)
     """The IDs of the completed requests to purge backups."""
+    is_unknown: bool = False
+    """Whether the node has no usable bundle, without which it cannot look at its backups."""
 
 
 class PullResult(Struct):

@@ -90,7 +90,7 @@ def _result_metrics(result: PullResult) -> Iterator[str]:
 
 def _backup_metrics(result: PullResult | None, before: str) -> Iterator[str]:
     """Yield the backup metrics, repeating those in `before` if the pull did not look at backups."""
-    if result is None or result.backups is None:
+    if result is None or result.backups is None or result.backups.is_unknown:
         yield from re.findall(r"^(?:# \w+ )?gitmesh_backup_.*", before, re.MULTILINE)
     elif report := result.backups.report:
         sets = {name: each for name, each in report.sets.items() if each.due}

@@ -210,6 +210,8 @@ def _last_known_sections(result: PullResult, outbox: Outbox) -> dict[str, Json]:
         unchecked += ("orphans", "images")
     if result.backups is None:
         unchecked += ("backups", "remotes", "warnings")
+    elif result.backups.is_unknown:
+        unchecked.append("backups")
     known = {key: said[key] for key in unchecked if key in said}
     if "backups" in known:
         known["backups"] = encode(_backups_as_of(decode(BackupReport, known["backups"]), last.when))

@@ -22,9 +22,11 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.front_page import CallResult
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
 from gitmesh.core.model.wal import LogState, LogStatus
+from gitmesh.fsops import RootDir
 from gitmesh.host.backup.restic import BackupError, Repository
 from gitmesh.host.node.installation import read_installation
 from gitmesh.host.node.outbox import Outbox, SentDocument, mailbox_ref
+from gitmesh.host.node.pause import pause_here
 from gitmesh.host.pull import pipeline
 from gitmesh.host.pull.pull_result import BackupFindings, PullResult
 from gitmesh.host.pull.reporting.node_documents import _last_known_sections
@@ -73,6 +75,16 @@ def test_full_disk_keeps_backups_evidence_and_pause_in_the_report(notes: World, 
     assert paused.exit_code == 0, paused.output
     pull_with_full_disk(notes, monkeypatch)
     assert athens(notes).paused and athens(notes).backups == before.backups
+
+
+def test_paused_node_without_a_usable_bundle_keeps_its_backups(notes: World, monkeypatch) -> None:
+    notes.pull("athens")
+    before = athens(notes).backups
+    with RootDir(notes.root("athens")) as root:
+        pause_here(root, "work", notes.now + 3600)
+    monkeypatch.setattr(pipeline, "reopen", lambda *_, **__: None)
+    notes.pull("athens")
+    assert athens(notes).paused and before.sets[APP].points and athens(notes).backups == before
 
 
 def test_repeated_sections_claim_no_ongoing_upload() -> None:
