@@ -60,6 +60,7 @@ class BackupJob(ABC):
     the passwords that it needs."""
 
     scheduled = True
+    is_paused = False
     dumps: Collection[DumpSpec] = ()
 
     def __init__(
@@ -123,6 +124,11 @@ class BackupJob(ABC):
             for task, at in times.items()
             if at is not None
         }
+
+    def allowed_times(self) -> dict[BackupTask, int]:
+        """Return `due_times`, but expire nothing in a pause, whose points may have half-edited data."""
+        times = self.due_times().items()
+        return {task: at for task, at in times if not (self.is_paused and task is BackupTask.PRUNE)}
 
     def needed_servers(self, now: int, *, is_running: bool) -> set[str]:
         """Return the stopped servers that must run now. They stop during the longer pauses between tries."""

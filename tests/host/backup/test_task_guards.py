@@ -9,9 +9,13 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.backup import DAY, Point, Retention
 from gitmesh.core.model.condition import Reason
+from gitmesh.fsops import RootDir
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
 from gitmesh.host.backup.state import BackupTask, TaskFailure, has_upgrade_point
+from gitmesh.host.node.pause import pause_assignment, pause_here
 from gitmesh.host.pull.backups import application_backup, mesh_backup
+from gitmesh.host.pull.backups.backup_worker import startable_tasks
+from gitmesh.trust.documents import ReportedPause
 from tests.app.backup_site import NOTES, STORAGE_PASSWORD, WIKI, site  # noqa: F401 - a fixture
 from tests.host.backup import colliding_ids
 
@@ -79,6 +83,23 @@ def test_a_paused_node_makes_backups_and_fails_status_without_them(site, monkeyp
     assert (NOTES, Reason.BACKUP_OVERDUE) in failures()
     monkeypatch.setattr(Repository, "backup", Mock(side_effect=BackupError("offline")))
     assert pull_after(60).paused and (NOTES, Reason.BACKUP_OVERDUE) in failures()
+
+
+@pytest.mark.parametrize("paused", ["node", "service"])
+def test_nothing_expires_during_a_pause(site, paused):
+    def tasks(now):
+        job = job_of(worker, NOTES)
+        job.state.pruned = False
+        return {task for _, task in startable_tasks([job], (), now)}
+
+    later = site.world.now + 2 * DAY
+    with site.worker("athens") as worker, RootDir(site.world.root("athens")) as root:
+        assert {BackupTask.BACKUP, BackupTask.PRUNE} <= tasks(later)
+        if paused == "node":
+            pause_here(root, "repair", later)
+        else:
+            pause_assignment(root, NOTES, ReportedPause("repair", later), site.world.now)
+        assert BackupTask.BACKUP in tasks(later) and BackupTask.PRUNE not in tasks(later)
 
 
 def test_a_new_point_with_an_older_ones_short_id_can_be_told_from_it(site, monkeypatch):

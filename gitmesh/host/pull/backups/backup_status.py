@@ -73,7 +73,7 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
             job.follow_stop(node.now)
             _schedule_last_point(node, job)
     running = [job for job in jobs if job.identity in held]
-    next_task = min((at for job in jobs for at in job.due_times().values()), default=None)
+    next_task = min((at for job in jobs for at in job.allowed_times().values()), default=None)
     found.wake = node.now if running else next_task
     may_end_soon = any(node.now - job.state.last_run < _LONG_TASK_SECONDS for job in running)
     # A moved service's first backup reads all its data, which would slow the start of the others.

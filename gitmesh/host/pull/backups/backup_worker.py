@@ -18,6 +18,7 @@ from gitmesh.host.backup.state import RUN, SCRATCH, BackupTask, TaskFailure
 from gitmesh.host.data.joint_cutover import is_starting
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.home import BACKUP_UNITS, BusyError
+from gitmesh.host.node.pause import active_pause, paused_assignments
 from gitmesh.host.node.programs import ContainerError, last_line, run, runs_release_job, unit_state
 from gitmesh.host.pull.backups.application_backup import ApplicationBackup, without_pulls
 from gitmesh.host.pull.backups.final_backup import FinalBackup
@@ -56,8 +57,11 @@ def backup_jobs(node: LocalNode, bundle: OpenedBundle | None) -> list[BackupJob]
     jobs += log_jobs(node, bundle)
     jobs += (FinalBackup(node, bundle, identity) for identity in bundle.declaration.backup.final)
     jobs += (RemovedBackup(node, bundle, identity) for identity in bundle.declaration.backup.removed)
+    is_node_paused = active_pause(node.root, None, node.now) is not None
+    paused = paused_assignments(node.root, node.now)
     for each in jobs:
         each.follow_clock(node.now)
+        each.is_paused = is_node_paused or each.name in paused
     return jobs
 
 
@@ -65,7 +69,7 @@ def startable_tasks(
     jobs: Sequence[BackupJob], held: Collection[str], now: int
 ) -> list[tuple[BackupJob, BackupTask]]:
     """Return the due tasks that need none of the `held` locks, backups before verifications."""
-    times = {job: job.due_times() for job in jobs if job.identity not in held}
+    times = {job: job.allowed_times() for job in jobs if job.identity not in held}
     tasks = [each for each in BackupTask if each is not BackupTask.VERIFY or VERIFICATION not in held]
     return [(job, task) for task in tasks for job, at in times.items() if task in at and at[task] <= now]
 
@@ -137,7 +141,7 @@ class BackupWorker:
             # Only an operator's request recreates a repository that has disappeared.
             tasks = [BackupTask.OPEN] * (not job.state.opened or bool(job.state.failures))
             tasks += [BackupTask.BACKUP] + [BackupTask.VERIFY] * verify
-            tasks += {BackupTask.PRUNE}.intersection(job.state.failures, job.due_times())
+            tasks += {BackupTask.PRUNE}.intersection(job.state.failures, job.allowed_times())
             failure = next(filter(None, (self._run(job, each, manual=True) for each in tasks)), None)
             return job.state.status, failure
 
