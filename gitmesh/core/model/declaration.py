@@ -491,6 +491,12 @@ class AssignmentSpec(Struct, frozen=True):
         return found
 
     @property
+    def volumes(self) -> set[str]:
+        """Return the requirements that are mounted as volumes, from `volume:<as>-<requirement>`."""
+        mounts = (mount for each in self.runs for mount in each.mounts.values())
+        return {each.location.partition("-")[2] for each in mounts if each.kind == "volume"}
+
+    @property
     def runs(self) -> tuple[ContainerSpec, ...]:
         """Return the specs of all containers, followed by those of all jobs."""
         return (*self.containers.values(), *(job.spec for job in self.jobs.values()))

@@ -226,6 +226,8 @@ def rollback_obstacle(ran: AssignmentSpec, failed: AssignmentSpec) -> str | None
     for name, directory in failed.directories.items():
         if name in ran.directories and ran.directories[name].location != directory.location:
             return f"its directory {name} has moved"
+        if (directory.was or name) in ran.volumes - failed.volumes:
+            return f"its volume {name} has become a directory"
     removed_images = {each.image for name, each in ran.containers.items() if name not in failed.containers}
     upgrading = upgrading_containers(ran, failed)
     for name, container in failed.containers.items():

@@ -16,9 +16,10 @@ from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.plan.compare import ContainerAction, ContainerFingerprint, Decision, decide_container_action
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.carried_volumes import (
+    Volume,
+    abandon_copy,
     carry_over,
-    forget_other_copies,
-    is_still_needed,
+    remove_units_that_mount,
     replaced_volumes,
 )
 from gitmesh.host.apply.due_jobs import startable_part
@@ -44,7 +45,7 @@ from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import APPLIED, APPLYING, FAILED, AppliedAssignment, ManagedDirectory, StateStore
 from gitmesh.host.runtimes.base import Runtime, RuntimeFile, container_files
 from gitmesh.host.runtimes.slots import declared_name, files_of_slot, in_slots, other_slot, slots_of
-from gitmesh.host.runtimes.units import is_resource_unit
+from gitmesh.host.runtimes.units import is_resource_unit, is_volume_unit
 
 
 class AssignmentUpdate:
@@ -137,13 +138,15 @@ class AssignmentUpdate:
             self.held = not self._try("its data", self._carry_volumes)
 
     def _carry_volumes(self) -> None:
-        replaced = list(replaced_volumes(self._whole, self._before, self._items))
-        forget_other_copies(self._root, self._whole, replaced)
-        for each in replaced:
-            if not each.is_copied(self._root):
-                carry_over(self._root, each, self._before, self._stop_all)
-            if is_still_needed(self._root, self.id, self._before, each):
-                self._placement.files[each.unit] = self._before.files[each.unit]
+        for path in filter(is_volume_unit, self._items):
+            abandon_copy(self._root, Volume(path))  # the volume is in use again, and so newer
+        for name, volume in replaced_volumes(self._root, self._whole, self._before).items():
+            directory = self._whole.directories[name]
+            carry_over(self._root, volume, directory.location, directory.subs, partial(self._release, volume))
+
+    def _release(self, volume: Volume) -> None:
+        self._stop_all()
+        remove_units_that_mount(self._root, volume, self._before)
 
     def _stop_all(self) -> None:
         observed = self._runtime.observe(self.id)
@@ -349,9 +352,9 @@ class AssignmentUpdate:
             case other:
                 assert_never(other)
 
-    def prune(self) -> None:
-        """Remove the assignment's files that are no longer declared."""
-        kept = self._items.keys() | self._placement.files.keys() | self._placement.cleared
+    def prune(self, protected: Collection[str]) -> None:
+        """Remove the assignment's files that are no longer declared, unless they are `protected`."""
+        kept = {*self._items, *self._placement.files, *self._placement.cleared, *protected}
         gone = {path: mark for path, mark in self._before.files.items() if path not in kept}
         prune(self._root, gone, self._placement)
 

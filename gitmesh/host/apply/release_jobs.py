@@ -17,7 +17,7 @@ from gitmesh.core.model.image_versions import version_tags
 from gitmesh.core.model.schedule import RELEASE
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.assignment import directories_of
-from gitmesh.host.apply.carried_volumes import has_job_on_uncopied_volume
+from gitmesh.host.apply.carried_volumes import has_job_on_uncopied_volume, replaced_volumes
 from gitmesh.host.apply.due_jobs import (
     due_jobs,
     image_key,
@@ -109,7 +109,7 @@ class ReleaseJobs:
             elif (
                 ledger.has_no_version
                 or not _can_keep_serving(applied.get(id_), version)
-                or has_job_on_uncopied_volume(version, applied[id_])
+                or has_job_on_uncopied_volume(self._root, version, applied[id_])
             ):
                 ledger.has_no_version = True
                 only = _all_needed(version)
@@ -208,7 +208,8 @@ class ReleaseJobs:
         for name in slotted.containers:
             self._runtime.fetch(slotted, name)
         require_restore_point(self._root, version)
-        added = {name: each for name, each in version.directories.items() if name not in was.directories}
+        filled = {*was.directories, *replaced_volumes(self._root, version, was)}
+        added = {name: each for name, each in version.directories.items() if name not in filled}
         observer = directories_of(self._root, self._runtime, replace(version, directories=added), self._now)
         placement = Placement()
         place_directories(self._root, self._runtime, observer, was, placement)

@@ -126,10 +126,10 @@ def _replace_in_place(
     _restart_in_groups(runtime, runs, booted)
 
     for run in runs:
-        run.prune()
+        run.prune(filled.protected)
     taken_over = {path for run in runs for path in run.paths}
     for leaving in left:
-        leaving.prune(taken_over)
+        leaving.prune(taken_over | filled.protected)
     _reload_units(runtime, runs)
 
     after = before | {run.id: run.record(now, made_from[run.id]) for run in runs + on_hold}

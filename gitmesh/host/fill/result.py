@@ -153,6 +153,8 @@ class FilledDeclaration(Struct, frozen=True):
     awaiting_data: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     stopped: Mapping[str, AssignmentSpec] = field(default_factory=dict)
     """The assignments that are declared as stopped, whether or not their values are available."""
+    protected: frozenset[str] = frozenset()
+    """The unit files of the volumes that must outlive their service or requirement."""
 
     @property
     def declared(self) -> frozenset[str]:

@@ -2,38 +2,36 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import shutil
+import subprocess
+from contextlib import suppress
 from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
-from gitmesh import __version__
+from gitmesh import __version__, fsops
+from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration, DirectorySpec, JobSpec, MountSpec
-from gitmesh.core.model.health import AssignmentHealth
+from gitmesh.core.model.health import rollback_obstacle
 from gitmesh.core.model.plan_steps import Verb
 from gitmesh.core.plan.node_plan import plan_node
 from gitmesh.host.apply import carried_volumes
 from gitmesh.host.apply.converge import converge
 from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.fill.holes import Values, fill
-from gitmesh.host.node.state import APPLIED, FAILED, HealthWatch, RunHistory, StateStore
+from gitmesh.host.node.state import APPLIED, FAILED
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.podman.release_runner import JobState
 from gitmesh.host.runtimes.units import is_volume_unit
+from tests.host.apply.folder_volumes import PODMAN
 from tests.host.fake_node import Node
 from tests.host.runtimes.booted.full_declaration import ADDRESS, HOSTS, MESH, box
 
 pytestmark = [pytest.mark.integration, pytest.mark.rule("G8")]
 WEB, PLACE, IMAGE = "web@athens", "/var/lib/mesh/web/job-queue", f"example.org/web@sha256:{'1' * 64}"
-PODMAN = """#!/bin/sh
-case "$1 $2" in
-  "volume exists") test -d "{volumes}/$3" ;;
-  "volume inspect") echo "{volumes}/$4" ;;
-  ps*) cat "{volumes}/users" 2>/dev/null || true ;;
-esac
-"""
 
 
 def declared(mount: MountSpec, **directories: DirectorySpec) -> Declaration:
@@ -98,29 +96,96 @@ def site(tmp_path, monkeypatch):
 WHOLE = {"1": "job", "last": "flushed"}
 
 
-def test_contents_are_copied_once_and_the_volume_stays_until_the_version_is_stable(site, monkeypatch):
+@pytest.fixture
+def other_disk(monkeypatch):
+    monkeypatch.setattr(carried_volumes, "rename_range", str)
+
+
+def test_one_file_system_needs_no_copy_and_no_space(site, monkeypatch):
+    monkeypatch.setattr(carried_volumes, "has_free_space", lambda *_: False)
+    inode = (site.volume / "jobs/1").stat().st_ino
     outcome = site.apply(NEW, Values())[WEB]
     assert (outcome.result, outcome.drifted, site.runtime.take()) == (APPLIED, (), ["stop web", "start web"])
-    assert site.copied() == WHOLE
-
-    (site.directory / "last").write_text("newer")
-    assert site.deploy(NEW) == APPLIED and not site.runtime.take() and site.has_volume_unit()
-    stable = {WEB: RunHistory(HealthWatch("", AssignmentHealth.WORKS, 0), worked="1-x")}
-    monkeypatch.setattr(StateStore, "run_histories", lambda _: stable)
-    assert site.deploy(NEW) == APPLIED and not site.has_volume_unit()
-    assert site.copied() == WHOLE | {"last": "newer"}
+    assert site.copied() == WHOLE and (site.directory / "jobs/1").stat().st_ino == inode
+    assert not site.has_volume_unit() and not list(site.volume.iterdir())
+    assert site.deploy(NEW) == APPLIED and not site.runtime.take()
 
 
-def test_after_a_rollback_neither_copy_is_overwritten(site):
+@pytest.mark.parametrize("disks", [1, 2])
+def test_a_pull_can_be_killed_at_any_write(tmp_path, monkeypatch, disks):
+    if disks == 2:
+        monkeypatch.setattr(carried_volumes, "rename_range", str)
+    for survived in itertools.count():
+        site = Site(tmp_path / str(survived), monkeypatch)
+        fault = Mock(side_effect=itertools.chain([None] * survived, itertools.repeat(KeyboardInterrupt)))
+        with monkeypatch.context() as patch, suppress(KeyboardInterrupt):
+            patch.setattr(fsops, "fault", fault)
+            site.deploy(NEW)
+        is_carried = not site.has_volume_unit()
+        assert site.deploy(NEW) == APPLIED and site.copied() == WHOLE and not site.has_volume_unit()
+        site.root.close()
+        if is_carried:
+            break
+
+
+def test_no_automatic_rollback_returns_to_the_volume():
+    old, new = OLD.assignments[WEB], NEW.assignments[WEB]
+    renamed = replace(new, directories={"jobs": replace(DIRECTORY, was="job-queue")})
+    assert rollback_obstacle(old, new) and rollback_obstacle(old, renamed)
+    assert not rollback_obstacle(old, replace(old, directories={"other": DIRECTORY}))
+
+
+def test_after_a_revert_neither_side_is_overwritten(site):
     assert site.deploy(NEW) == site.deploy(OLD) == APPLIED
-    (site.volume / "jobs/2").write_text("later job")
+    (site.volume / "2").write_text("later job")
     site.runtime.take()
     assert site.deploy(NEW) == FAILED
     assert not site.runtime.take() and site.has_volume_unit() and site.copied() == WHOLE
 
     shutil.rmtree(site.directory / "jobs")  # the printed fix
     (site.directory / "last").unlink()
-    assert site.deploy(NEW) == APPLIED and site.copied() == WHOLE | {"2": "later job"}
+    assert site.deploy(NEW) == APPLIED and site.copied() == {"2": "later job", "last": "flushed"}
+
+
+@pytest.mark.parametrize("end", ["finishes", "fails", "reverted", "rebooted", "restored"])
+def test_a_long_copy_outlives_its_pull(site, monkeypatch, other_disk, end):
+    job = site.programs / "job"  # the script of the running unit
+    site.install("systemd-run", f'#!/bin/sh\nshift 5; printf %s "$1" >> {job}\n')
+    monkeypatch.setattr(carried_volumes, "has_systemd", lambda _: True)
+    monkeypatch.setattr(carried_volumes, "unit_state", lambda _: "active" if job.exists() else "inactive")
+    monkeypatch.setattr(carried_volumes, "systemctl", lambda *_, **__: job.unlink())
+    monkeypatch.setattr(carried_volumes, "_WAIT_SECONDS", 0)
+
+    def finish():
+        subprocess.run(["sh", job], check=False)
+        job.unlink()
+
+    def reasons():
+        return set(site.apply(NEW, Values())[WEB].reasons.values())
+
+    assert reasons() == {Reason.AWAITS_JOB}
+    script = job.read_text()
+    (site.directory / "last").write_text("part")
+    assert reasons() == {Reason.AWAITS_JOB} and job.read_text() == script and site.copied()
+    assert site.runtime.take() == ["stop web"] and site.has_volume_unit()
+
+    if end == "restored":
+        job.unlink()
+        (site.directory / ".gitmesh").write_text("another marker")
+        assert reasons() == {Reason.APPLY_FAILED} and site.copied() == {"last": "part"}
+        return
+    if end == "fails":
+        site.install("cp", "#!/bin/sh\necho full >&2; exit 1\n")
+        finish()
+        assert reasons() == {Reason.APPLY_FAILED} and not site.copied()
+        (site.programs / "cp").unlink()
+    elif end == "reverted":
+        assert site.deploy(OLD) == APPLIED and not job.exists() and not site.copied()
+    elif end == "rebooted":
+        job.unlink()
+    assert reasons() == {Reason.AWAITS_JOB}
+    finish()
+    assert site.deploy(NEW) == APPLIED and site.copied() == WHOLE and not site.has_volume_unit()
 
 
 def test_release_job_finds_the_contents_in_the_directory(site):
@@ -139,16 +204,16 @@ def test_release_job_finds_the_contents_in_the_directory(site):
             bundle=name,
             releases=ReleaseJobs(site.root, site.runtime, runner, lambda _: "", 0),
         )
-    assert found == [WHOLE] and site.runtime.take() == ["stop web", "start web"] and site.has_volume_unit()
+    assert found == [WHOLE] and site.runtime.take() == ["stop web", "start web"]
 
 
-def test_old_version_keeps_running_if_the_copy_cannot_fit(site, monkeypatch):
+def test_old_version_keeps_running_if_the_copy_cannot_fit(site, monkeypatch, other_disk):
     monkeypatch.setattr(carried_volumes, "has_free_space", lambda *_: False)
     assert site.deploy(NEW) == FAILED and not site.runtime.take() and site.has_volume_unit()
 
 
 @pytest.mark.parametrize("fault", ["copy fails", "still in use", "killed"])
-def test_nothing_starts_on_an_incomplete_copy(site, monkeypatch, fault):
+def test_nothing_starts_on_an_incomplete_copy(site, monkeypatch, other_disk, fault):
     users = site.volume.with_name("users")
     if fault == "still in use":
         users.write_text("hellas.web.nightly.job\n")
@@ -156,7 +221,7 @@ def test_nothing_starts_on_an_incomplete_copy(site, monkeypatch, fault):
         site.install("cp", f"#!/bin/sh\necho part > {site.directory}/partial; exit 1\n")
     if fault == "killed":
         with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
-            patch.setattr(carried_volumes, "last_line", lambda _: 1 / 0)
+            patch.setattr(carried_volumes, "_await_copy", lambda *_: 1 / 0)
             site.deploy(NEW)
     else:
         assert site.deploy(NEW) == FAILED and not site.copied()

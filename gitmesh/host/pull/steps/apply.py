@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.host.apply.converge import converge
+from gitmesh.host.apply.kept_volumes import protected_volumes, settle_kept_volumes
 from gitmesh.host.apply.lead_jobs import jobless_replicas, remove_lead_jobs
 from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.apply.summary import ApplySummary
@@ -64,6 +65,7 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
     notes.remarks += address_remarks(node, declaration) if runtime.starts_containers else ()
     summary = _converge_services(node, admitted, runtime, holds, clock)
     network = settle_network(node, runtime, declaration)  # the services that left have now freed their ports
+    notes.remarks += settle_kept_volumes(node.root, declaration, bundle.verified.approval)
 
     summary = _follow_rollout(node, bundle, runtime, summary, holds)
     on_disk = secrets_on_disk_warnings(node.installed.root, node.installed.root / SECRETS)
@@ -87,6 +89,8 @@ def _converge_services(
         for id_, each in paused_assignments(node.root, node.now).items()
     }
     startable = without_assignments(admitted.declaration, holds.unstarted, node.applied_ids())
+    protected = protected_volumes(node.root, declaration, admitted.bundle.verified.approval)
+    startable = replace(startable, protected=protected)
     problem, releases = partial(provider_problem, declaration, admitted.bundle.values), None
     if has_containers:
         runner = SystemdReleaseRunner(node.root, declaration)
