@@ -349,7 +349,7 @@ def restart_web(node: SwitchingNode, monkeypatch: pytest.MonkeyPatch, stop_first
 def run_once(node: SwitchingNode, declaration: Declaration) -> None:
     """Let `declaration` be healthy and return to version 1, so that deploying it again is a rollback."""
     summary = node.settle(2, declaration, 10)
-    record_outcomes(node.root, fill(declaration, VALUES), summary, (), node.runtime, approval=2, now=10)
+    record_outcomes(node.root, fill(declaration, VALUES), summary, (), lambda _: {}, approval=2, now=10)
     node.pull(1, 20)
 
 
