@@ -32,6 +32,11 @@ def webhook() -> Iterator[Webhook]:
         yield hook
 
 
+@pytest.fixture(autouse=True)
+def _first_root_of_the_previous_release(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gitmesh.trust.root.FORMAT", PREVIOUS)
+
+
 def deployed_mesh(folder: Path, release: str, webhook: Webhook) -> World:
     """Return a healthy mesh with the modules and formats of `release`, deployed by the current code."""
     world = World.begin(folder, int(time.time()))
@@ -54,7 +59,7 @@ def deploy(world: World) -> None:
     git(world.mesh, "fetch", "-q")
 
 
-def test_previous_status_reads_an_upgraded_mesh(webhook, tmp_path_factory):
+def test_previous_status_reads_a_mesh_until_its_upgrade_and_then_alerts(webhook, tmp_path_factory):
     program = ReleasedProgram.extract(PREVIOUS, tmp_path_factory.mktemp("program"))
     world = deployed_mesh(tmp_path_factory.mktemp("world"), PREVIOUS, webhook)
     status = ("status", "--repo", world.mesh)
@@ -64,7 +69,7 @@ def test_previous_status_reads_an_upgraded_mesh(webhook, tmp_path_factory):
     world.edit("mesh.yaml", ["gitmesh"], __version__)
     deploy(world)
     assert gitmesh(*status).exit_code == 0
-    assert program.run(*notify).returncode == 0 and not webhook.heard
+    assert program.run(*notify).returncode == UNREADABLE and len(webhook.heard) == 1
 
 
 @pytest.mark.parametrize("unknown", ["formats", "shard", "record"])
