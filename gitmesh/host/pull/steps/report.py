@@ -192,7 +192,7 @@ def _record_outcomes(node: LocalNode, work: StepResults, result: PullResult) -> 
         watches.update(watch_pages(node.root, bundle, summary, runtime, exempt=exempt, now=node.now))
         return watches
 
-    with suppress(OSError):  # a full disk must not prevent the report
+    try:
         # First, so that no success is stored or confirmed if the record against it cannot be written.
         record_certificates(node.root, bundle.declaration, result.conditions, provided.passed, approval)
         working = record_outcomes(
@@ -213,6 +213,9 @@ def _record_outcomes(node: LocalNode, work: StepResults, result: PullResult) -> 
         # A caller's open connection may still lead to a container that drains.
         draining = {id_ for id_, each in node.state.applied().assignments.items() if each.draining}
         result.running_versions = {id_: working[id_].version for id_ in working.keys() - draining}
+    except OSError as error:  # it must not prevent the report, and a full disk has its own condition
+        if error.errno not in DISK_FULL_ERRNOS:
+            result.failed.append(ApplyFailure(node.name, f"cannot record its services' outcomes: {error}"))
     # These stay out of `result.failed`, which decides the pull's exit code.
     if sites := list(page_conditions(watches, summary, runtime)):
         before, redact = _reported_conditions(node, bundle), _redactor(node, bundle, secret_masker(bundle))
