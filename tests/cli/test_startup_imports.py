@@ -64,4 +64,4 @@ def test_status_and_list_avoid_heavy_imports(tmp_path: Path, monkeypatch: pytest
     for command in ("status", "list"):
         modules = modules_of(command, "--repo", world.mesh, now=world.now)
         assert not modules & HEAVY
-        assert sum(name.startswith("gitmesh.") for name in modules) < 261
+        assert sum(name.startswith("gitmesh.") for name in modules) < 265

@@ -26,7 +26,7 @@ def test_scripts_must_opt_in(
     laptop: Laptop, monkeypatch: pytest.MonkeyPatch, terminal: bool, flags: str, enforces: bool
 ) -> None:
     monkeypatch.setattr(start, "is_interactive", lambda: terminal)
-    done = laptop.start("--dry-run", *flags.split())
+    done = laptop.start("--dry-run", "--no-alerts", *flags.split())
     assert done.exit_code == 0, done.output
     assert ("isolation: enforce" in done.output) == enforces
 
