@@ -145,8 +145,9 @@ def _repeated(past: ServicePast, target: RollbackTarget, healthy: Sequence[Histo
     obstacles = past.lasting(healthy[0])
     undone = next(filter(past.differs, target.passed), None)
     is_deployed = past.checkout.deployed_commit() == git_output(past.checkout.folder, "rev-parse", "HEAD")
+    is_settled = is_deployed and past.entries[0].is_healthy
     if undone is None and not (
-        obstacles or is_deployed or service_differs(past.checkout, target.version.earlier, past.service.id)
+        obstacles or is_settled or service_differs(past.checkout, target.version.earlier, past.service.id)
     ):
         raise RefusedError(
             f"main already has the last healthy version; wait for it with `gitmesh sync {past.service.id}`\n"
