@@ -22,11 +22,11 @@ def refusal_of_rollback(machines, steps):
     return run_gitmesh(scene, OPERATOR, ["rollback", "wiki", "--no-sync"]).document["error"]
 
 
-def test_merge_still_answers_for_the_sibling_of_a_removed_assignment(machines):
+def test_a_removal_answers_for_the_sibling_that_is_deployed_with_it(machines):
     add_both = merge(["add-or-remove-caller", "sparta"], ["add-or-remove-caller", "athens"])
     remove_one = merge(["add-or-remove-caller", "athens"])
     steps = [{"do": "power-off", "node": "sparta"}, add_both, remove_one, *ROUND, DEPLOY]
-    comment = play_history(machines, steps, with_ending=False).comments()[1]
+    comment = play_history(machines, steps, with_ending=False).comments()[2]
     assert colour_of(comment) == PENDING and "caller@sparta" in comment
 
 
