@@ -121,7 +121,7 @@ def test_status_shows_gaps_and_unlogged_tables():
 def test_metrics_tell_current_logs_from_failing_ones():
     failing = LogStatus(state=LogState.FAILING, unsaved_since=NOW)
     logs = {"a": SAVING, "b": failing, "c": LogStatus(state=LogState.UNCOVERED)}
-    lines = set(_backup_metrics(Mock(backups=Mock(report=BackupReport(logs=logs))), ""))
+    lines = set(_backup_metrics(Mock(backups=Mock(report=BackupReport(logs=logs), is_unknown=False)), ""))
     saved = {each for each in lines if each.startswith("gitmesh_backup_log_saved")}
     assert saved == {'gitmesh_backup_log_saved{name="a"} 1', 'gitmesh_backup_log_saved{name="b"} 0'}
     assert f'gitmesh_backup_log_unsaved_since_timestamp_seconds{{name="b"}} {NOW}' in lines

@@ -227,6 +227,13 @@ def _values_by_module() -> dict[str, dict[str, object]]:
         },
         "app/upgrade/nodes.py": {"script": "true"},  # the requests for front pages are a Python program
         "host/adapters/git.py": {"account.vault": True},
+        "host/apply/carried_volumes.py": {
+            "source": _DATA,
+            "target": _DATA,
+            "copying": f"{_DATA}/copying",
+            "copied": f"{_DATA}/copied",
+            "errors": f"{_DATA}/errors",
+        },
         "host/backup/wal/replay.py": {"text": "true"},  # each constant is checked on its own
         "host/data/drivers/mariadb.py": {"blocks": 2**20, "server": _SERVER},
         "host/pull/poll_script.py": {
